@@ -154,6 +154,26 @@ async fn a_restored_cluster_is_new_but_keeps_its_records() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restore_from_is_reported_as_ignored_only_if_the_cluster_has_started_empty() {
+    let is_reported = |world: &World| status(world).to_string().contains("restoreFrom");
+    let file = restored("x", "Retain");
+    let empty: World = World::with(cluster(&json!({ "version": "0.0.22" }))).await;
+    changed(
+        &empty,
+        json!({ "restoreFrom": file["spec"]["restoreFrom"] }),
+    )
+    .await;
+    assert!(is_reported(&empty), "{:#}", status(&empty));
+
+    let world: World = World::started();
+    restores_end(&world.sim, written());
+    world.apply_and_settle(file).await;
+    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.settle().await.unwrap();
+    assert!(!is_reported(&world), "{:#}", status(&world));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_has_adopted_a_volume_keeps_its_records() {
     let world: World = World::with(cluster(&json!({ "version": "0.0.22" }))).await;
     world.delete(CLUSTERS, "x");

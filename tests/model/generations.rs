@@ -310,7 +310,21 @@ async fn a_mirror_gets_the_launcher_at_its_next_restart_and_an_autoscaler_may_ev
 
 #[cfg(feature = "long")]
 mod long {
+    use rivven_sim::VolumeBehaviour;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_that_was_stopped_for_its_volume_does_not_wait_for_the_check_of_a_newer_pod() {
+        let world = upgraded::<Fleet>(ALONE).await;
+        let is_check = |pod: &Value| text(&pod["metadata"]["name"]).starts_with("rivven-x-image");
+        world.behave(move |pod| is_check(pod).then_some(Behaviour::Creating));
+        change(&world, &json!({ "storage": { "size": "2Gi" } }));
+        world.pass(30).await;
+        assert_eq!(status(&world)["storage"], "2Gi");
+        assert_in_phase(&status(&world), "Ready");
+        assert!(!is_safe(&world) && advice(&world).is_some());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_requested_restart_upgrades_the_pods_to_the_newest_pod_template() {
@@ -329,7 +343,11 @@ mod long {
         for (what, ask) in asks {
             let world = upgraded::<Fleet>(ALONE).await;
             let before = pods(&world);
+            // The expansion outlasts the check of the new pod.
+            world.sim.volumes(VolumeBehaviour::Stuck);
             ask(&world);
+            world.pass(20).await;
+            world.sim.volumes(VolumeBehaviour::Online);
             world.settle().await.unwrap();
             assert_eq!(
                 status(&world)["reason"],

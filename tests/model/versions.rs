@@ -27,6 +27,15 @@ async fn an_untested_version_waits_until_it_is_forced_and_then_warns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forced_version_gets_no_warning_while_the_protected_broker_still_runs() {
+    let world = running().await;
+    close_windows(&world).await;
+    force_version(&world, "0.0.99");
+    reports(&world, "OutsideMaintenanceWindow").await;
+    assert!(condition(&status(&world), "ClientsProtected").is_null());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_cluster_of_an_untested_version_runs_and_warns() {
     let world: World = World::with(cluster(&json!({ "replicas": 1, "version": "0.0.99" }))).await;
     assert_phase(&status(&world), "Ready", "ClientsUnprotected");

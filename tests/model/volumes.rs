@@ -6,8 +6,8 @@ use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::kubelet::Kubelet;
 use crate::support::{
-    CLAIMS, CLUSTERS, SETS, Served, TOPICS, World, as_wanted, assert_in_phase, assert_message,
-    cluster, condition, grown, items, pods, released, status, topic_of_x, until, until_reason,
+    CLAIMS, CLUSTERS, SETS, Served, TOPICS, World, assert_in_phase, assert_message, cluster,
+    condition, grown, items, pods, released, status, topic_of_x, until, until_reason,
 };
 use rivven_sim::{Behaviour, Session, VolumeBehaviour};
 use rivven_test_support::certificates::Ca;

@@ -128,7 +128,7 @@ async fn a_refusal_replaces_a_pause() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_the_wait_for_a_cluster() {
-    check_fields(TOPIC, State::Waiting, "RivvenTopic.partitions").await;
+    check_fields(TOPIC, State::Waiting, "RivvenTopic.acls.principal").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,14 +11,16 @@ pub(super) fn shown<'a>(
     findings: &[&'a Finding],
     phase: Phase,
 ) -> &'a Finding {
-    let Some(least) = least_rank_to_replace(headline, findings, phase) else {
-        return headline;
+    let least = least_rank_to_replace(headline, findings, phase);
+    // These waits can make an object Degraded. They must not hide a refusal, not even that of one connector or ACL,
+    // which has a lower rank than that of a whole spec.
+    let yields_to_refusal = phase != Phase::Terminating
+        && matches!(headline.reason, Reason::ClusterNotReady | Reason::Paused);
+    let is_urgent = |it: &Finding| {
+        least.is_some_and(|least| it.rank >= least) || yields_to_refusal && it.is_refusal()
     };
     // A finding that only waits would say no more than the progress that it hides.
     let adds_something = |it: &Finding| headline.reason == Reason::AsWanted || !is_waiting(it);
-    // The refusal of a part of the spec, such as a topic's ACLs, has a lower rank than that of the whole spec.
-    let waits_for_cluster = headline.reason == Reason::ClusterNotReady;
-    let is_urgent = |it: &Finding| it.rank >= least || waits_for_cluster && it.is_refusal();
     let mut findings = findings.iter().copied();
     findings
         .find(|it| is_urgent(it) && adds_something(it))
@@ -26,7 +28,7 @@ pub(super) fn shown<'a>(
         .unwrap_or(headline)
 }
 
-/// Returns `None` if nothing replaces the headline.
+/// Returns `None` if no rank is enough to replace the headline.
 fn least_rank_to_replace(headline: &Finding, findings: &[&Finding], phase: Phase) -> Option<Rank> {
     let is_refusal = |it: &&Finding| it.is_refusal() && it.reason == headline.reason;
     match headline.reason {

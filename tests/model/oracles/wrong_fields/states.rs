@@ -70,10 +70,14 @@ async fn check(subject: Subject, state: State, field: &str, wrong: &Value) -> Re
     world.pass(90).await;
     let status = world.status(subject.1, subject.2);
     let is_new = |it: &&Value| refusal(&before).is_none_or(|old| old["reason"] != it["reason"]);
-    let is_check = |it: &&Value| {
-        text(&it["reason"]).starts_with("Checking") || it["reason"] == "CertificateNotIssued"
+    // The edit only waits: for a check, its certificate, the end of the pause, or the Secret of a connector.
+    let is_wait = |it: &&Value| {
+        let reason = text(&it["reason"]);
+        reason.starts_with("Checking")
+            || ["CertificateNotIssued", "Paused"].contains(&&*reason)
+            || field.ends_with(".configSecretRef")
     };
-    let Some(refusal) = refusal(&status).filter(is_new).filter(|it| !is_check(it)) else {
+    let Some(refusal) = refusal(&status).filter(is_new).filter(|it| !is_wait(it)) else {
         return Ok(false);
     };
     let message = text(&status["message"]);
@@ -122,7 +126,15 @@ async fn a_refusal_replaces_the_wait_for_a_window() {
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_a_pause() {
     check_fields(CLUSTER, State::Paused, "RivvenCluster.replicas").await;
-    check_fields(CONNECT, State::Paused, "RivvenConnect.replicas").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_replaces_the_pause_of_a_connect() {
+    check_fields(CONNECT, State::Paused, "RivvenConnect.sinks.connector").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_replaces_the_suspension_of_a_backup() {
     check_fields(BACKUP, State::Suspended, "RivvenBackup.schedule").await;
 }
 

@@ -240,7 +240,6 @@ mod long {
         put(&world, &ca, NAMES, &ca.pem());
         change(&world, &json!({ "tls": { "enabled": false } }));
         until_reason(&world, "TlsSwitchRefused").await;
-        // The new certificate is still being rolled out.
         world.settle().await.unwrap();
         assert_eq!(status(&world)["reason"], "TlsSwitchRefused");
         assert_eq!(status(&world)["phase"], "Ready");

@@ -341,13 +341,8 @@ mod long {
         // To start with an empty volume, the user deletes the pod and confirms the loss.
         world.delete("pods", "rivven-x-0");
         until_reason(&world, "VolumeLost").await;
-        let message = status(&world)["message"].take();
-        let (_, loss) = message
-            .as_str()
-            .unwrap()
-            .rsplit_once("confirm-loss=")
-            .unwrap();
-        world.annotate(CLUSTERS, "x", "rivven.io/confirm-loss", Some(loss));
+        let loss = &status(&world)["confirmations"][0];
+        world.annotate(CLUSTERS, "x", "rivven.io/confirm-loss", loss["id"].as_str());
         grown(&world, "2Gi").await;
         assert_eq!(away(&world), 1);
     }

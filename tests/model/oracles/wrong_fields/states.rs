@@ -100,15 +100,14 @@ async fn check(subject: Subject, state: State, field: &str, wrong: &Value) -> Re
     Ok(true)
 }
 
-/// Tries a sample of all fields, and one that is certain to be refused.
-async fn check_fields(subject: Subject, state: State, refused: &str) {
+/// Tries a sample of all fields, and those that are certain to be `refused`.
+async fn check_fields(subject: Subject, state: State, refused: &[&str]) {
     let all = mistakes::of(subject.0);
-    let (field, wrong) = all.iter().find(|it| it.0 == refused).unwrap();
-    assert_eq!(
-        check(subject, state, field, wrong).await,
-        Ok(true),
-        "{state:?}"
-    );
+    for name in refused {
+        let (field, wrong) = all.iter().find(|it| it.0 == *name).unwrap();
+        let is_refused = check(subject, state, field, wrong).await;
+        assert_eq!(is_refused, Ok(true), "{state:?}, {field}");
+    }
     let mut failed = Vec::new();
     for (field, wrong) in few(1, all) {
         if let Err(why) = check(subject, state, &field, &wrong).await {
@@ -120,30 +119,32 @@ async fn check_fields(subject: Subject, state: State, refused: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_the_wait_for_a_window() {
-    check_fields(CLUSTER, State::Upgrading, "RivvenCluster.replicas").await;
+    check_fields(CLUSTER, State::Upgrading, &["RivvenCluster.replicas"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_a_pause() {
-    check_fields(CLUSTER, State::Paused, "RivvenCluster.replicas").await;
+    check_fields(CLUSTER, State::Paused, &["RivvenCluster.replicas"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_the_pause_of_a_connect() {
-    check_fields(CONNECT, State::Paused, "RivvenConnect.sinks.connector").await;
+    let refused = ["RivvenConnect.replicas", "RivvenConnect.sinks.connector"];
+    check_fields(CONNECT, State::Paused, &refused).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_the_suspension_of_a_backup() {
-    check_fields(BACKUP, State::Suspended, "RivvenBackup.schedule").await;
+    check_fields(BACKUP, State::Suspended, &["RivvenBackup.schedule"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_replaces_the_wait_for_a_cluster() {
-    check_fields(TOPIC, State::Waiting, "RivvenTopic.acls.principal").await;
+    let refused = ["RivvenTopic.partitions", "RivvenTopic.acls.principal"];
+    check_fields(TOPIC, State::Waiting, &refused).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_follows_an_outage_in_the_message() {
-    check_fields(CLUSTER, State::Degraded, "RivvenCluster.replicas").await;
+    check_fields(CLUSTER, State::Degraded, &["RivvenCluster.replicas"]).await;
 }

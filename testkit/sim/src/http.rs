@@ -346,7 +346,7 @@ fn act(
         Some((version, _)) => version,
         None => view.version(&call.key.plural, state.store.version),
     };
-    if call.param("dryRun") == "All" {
+    if is_dry_run(call, body) {
         let pod = serde_json::from_slice(body).unwrap_or_default();
         if call.kind.plural == "pods"
             && let Behaviour::Forbidden(why) = behaviour(&state.nodes, &pod)
@@ -385,6 +385,12 @@ fn act(
         Verb::Watch => Ok((200, Value::Null)),
         _ => write(&mut state.store, call, body),
     }
+}
+
+/// A deletion has its options in the body.
+fn is_dry_run(call: &Call, body: &[u8]) -> bool {
+    let options = || serde_json::from_slice::<Value>(body).unwrap_or_default();
+    call.param("dryRun") == "All" || call.verb == Verb::Delete && options()["dryRun"][0] == "All"
 }
 
 /// Decodes the `continue` token: the list's version, and the number of items in earlier pages.

@@ -1,6 +1,6 @@
 //! Garbage collection by owner reference, and deletion of namespaces and CRDs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -40,20 +40,38 @@ fn owners(o: &Value) -> &[Value] {
     list(o, "/metadata/ownerReferences")
 }
 
+/// The owners that wait with this finalizer, each with its dependents. A search of the store for each owner would
+/// take time that grows with the square of the number of clusters.
+fn waiting_owners(store: &Store, finalizer: &str) -> BTreeMap<String, (Key, Vec<Key>)> {
+    let waiting = (store.objects.iter()).filter(|(_, o)| deleting(o) && has(o, finalizer));
+    let mut by_uid: BTreeMap<_, _> = waiting
+        .map(|(key, o)| {
+            (
+                text(o, "/metadata/uid").to_owned(),
+                (key.clone(), Vec::new()),
+            )
+        })
+        .collect();
+    if by_uid.is_empty() {
+        return by_uid;
+    }
+    for (key, object) in &store.objects {
+        for owner in owners(object) {
+            if let Some((_, dependents)) = by_uid.get_mut(text(owner, "/uid")) {
+                dependents.push(key.clone());
+            }
+        }
+    }
+    by_uid
+}
+
 /// Orphans dependents, then deletes those whose owners are gone, then finishes foreground deletions.
 pub(crate) fn run(store: &mut Store) {
-    for (key, owner) in all(store)
-        .into_iter()
-        .filter(|(_, o)| deleting(o) && has(o, "orphan"))
-    {
-        for (dependent, _) in all(store).iter().filter(|(_, o)| {
-            owners(o)
-                .iter()
-                .any(|r| r["uid"] == owner["metadata"]["uid"])
-        }) {
+    for (uid, (key, dependents)) in waiting_owners(store, "orphan") {
+        for dependent in &dependents {
             store.edit(dependent, |o| {
                 let mut rest = owners(o).to_vec();
-                rest.retain(|r| r["uid"] != owner["metadata"]["uid"]);
+                rest.retain(|r| r["uid"] != uid);
                 set_owners(o, rest);
             });
         }
@@ -99,16 +117,10 @@ pub(crate) fn run(store: &mut Store) {
             store.edit(key, |o| set_owners(o, kept));
         }
     }
-    for (key, owner) in all(store)
-        .into_iter()
-        .filter(|(_, o)| deleting(o) && has(o, "foregroundDeletion"))
-    {
-        let blocks = |o: &Value| {
-            owners(o)
-                .iter()
-                .any(|r| r["uid"] == owner["metadata"]["uid"] && r["blockOwnerDeletion"] == true)
-        };
-        if !all(store).iter().any(|(_, o)| blocks(o)) {
+    for (uid, (key, dependents)) in waiting_owners(store, "foregroundDeletion") {
+        let blocks = |r: &Value| r["uid"] == uid && r["blockOwnerDeletion"] == true;
+        let mut remaining = dependents.iter().filter_map(|it| store.get(it));
+        if !remaining.any(|o| owners(o).iter().any(blocks)) {
             lift(store, &key, "foregroundDeletion");
         }
     }

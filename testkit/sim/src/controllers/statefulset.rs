@@ -99,7 +99,13 @@ fn reconcile(store: &mut Store, nodes: &Nodes, key: &Key, set: &Arc<Value>) {
                 let _ = store.delete(&pod_kind, pod_key, &json!({}));
                 blocked = true;
             }
-            Some((_, _, pod)) => blocked = !ready(pod),
+            Some((_, _, pod)) => {
+                // A pod that has not started gets a deleted claim again.
+                if text(pod, "/status/phase") == "Pending" {
+                    claims(store, key, set, i);
+                }
+                blocked = !ready(pod);
+            }
             None => {
                 // After a failure (a terminating claim or namespace), the next run tries again.
                 if claims(store, key, set, i) {

@@ -59,12 +59,17 @@ pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
         .map(|(k, c)| (k.clone(), c.clone()))
         .collect();
     for (key, claim) in all {
-        let used = store.list("", "pods", Some(&key.namespace)).any(|(_, p)| {
-            claims(p).any(|c| c == key.name)
-                && !matches!(text(p, "/status/phase"), "Succeeded" | "Failed")
-        });
+        let users = || {
+            let pods = store.list("", "pods", Some(&key.namespace));
+            pods.map(|(_, pod)| pod).filter(|pod| {
+                claims(pod).any(|c| c == key.name)
+                    && !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
+            })
+        };
+        let used = users().next().is_some();
         if deleting(&claim) {
-            if !used {
+            // A pod without a node does not protect its claim.
+            if users().all(|pod| text(pod, "/spec/nodeName").is_empty()) {
                 store.edit(&key, |c| {
                     let mut rest = list(c, "/metadata/finalizers").to_vec();
                     rest.retain(|f| f != "kubernetes.io/pvc-protection");

@@ -135,7 +135,8 @@ pub(crate) struct PendingWrite {
     pub kind: String,
     pub namespace: String,
     pub name: String,
-    pub version: u64,
+    /// The cached versions that lack the write. 0 stands for no object.
+    pub stale_versions: std::ops::Range<u64>,
     pub at: Instant,
 }
 

@@ -30,6 +30,8 @@ use crate::shared::access::state;
 use crate::shared::brokers::broker_pod;
 
 const RETRY: Duration = Duration::from_secs(5);
+/// How often the Secret is read while a pod may be waiting for it.
+const WHILE_STARTING: Duration = Duration::from_secs(15);
 
 pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
@@ -100,7 +102,8 @@ async fn deliver(
     // A pod cannot start if somebody has deleted the Secret.
     let is_starting =
         access.proxy == Proxy::Absent && broker_pod(&observer.caches, key, 0).is_some();
-    if !is_known || is_starting || access.read_at.is_none_or(|at| at.elapsed() >= MAX_AGE) {
+    let max_age = if is_starting { WHILE_STARTING } else { MAX_AGE };
+    if !is_known || access.read_at.is_none_or(|at| at.elapsed() >= max_age) {
         state::read_secret(observer, key, access).await?;
     }
     if matches!(access.proxy, Proxy::Absent | Proxy::Current) {
@@ -132,5 +135,6 @@ async fn deliver(
         Some(Step::RefreshPod) => execute::refresh_pod(ctx, key, access).await,
         _ => {}
     }
-    Ok(requeue)
+    let next_read = is_starting.then_some(WHILE_STARTING);
+    Ok(requeue.into_iter().chain(next_read).min())
 }

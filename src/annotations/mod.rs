@@ -170,8 +170,8 @@ annotations! {
         "the replication slots that its sources read or have left, each with a short hash of its server and name";
     SINCE: Time = "rivven.io/since", on "CronJob of a backup", Record,
         "time (RFC 3339) since when it has had its schedule. What was due before is not overdue";
-    SOURCE: Text = "rivven.io/source", on "Job of a worker, a backup or a restore", Record,
-        "hash of what it is made for";
+    SOURCE: Text = "rivven.io/source", on "Job of a worker, a backup or a restore; volume claim", Record,
+        "hash of what it is made for; for a claim, that is the requested storage class and size";
     COMPLETED: Flag = "rivven.io/completed", on "Job of a worker or a backup", Record,
         "its work is done, and it was suspended because another container kept it from ending";
     ADMITTED: Json = "rivven.io/admitted", on "StatefulSet", Record,

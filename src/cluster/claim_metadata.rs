@@ -1,19 +1,18 @@
-//! Brings the inherited labels and annotations to existing claims, which a StatefulSet never updates.
-//!
-//! The cache drops the labels of a claim, so the claim records a hash of those that it was given.
+//! Brings the inherited labels and annotations, and the protection against Argo CD, to existing claims. A StatefulSet
+//! never updates a claim.
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::facts::Broker;
 use serde_json::{Value, json};
 
+use super::render;
 use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::InheritedMetadata;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::{compare, metadata};
+use crate::k8s::sync_options;
 use crate::shared::accepted_spec::inherited_metadata;
 
 /// Returns a merge patch of the metadata for each claim that needs one.
@@ -34,14 +33,16 @@ pub(super) fn patches(
 }
 
 fn patch(inherited: &InheritedMetadata, recorded: &BTreeMap<String, String>) -> Option<Value> {
-    let hash = (!inherited.is_empty()).then(|| compare::hash(&json!(inherited)));
-    if recorded.load(annotations::DESIRED_HASH) == hash.as_ref() {
+    let mut desired = render::claim::inherited(inherited);
+    let present = recorded.get(sync_options::KEY);
+    let options = sync_options::protected(inherited.annotations.get(sync_options::KEY).or(present));
+    let is_inherited =
+        recorded.load(annotations::DESIRED_HASH) == desired.load(annotations::DESIRED_HASH);
+    if is_inherited && present == Some(&options) {
         return None;
     }
-    let mut desired = ObjectMeta::default();
-    desired.store_any(annotations::DESIRED_HASH, hash.as_deref());
-    metadata::label(&mut desired, &inherited.labels);
-    metadata::annotate(&mut desired, &inherited.annotations);
+    let annotations = desired.annotations.get_or_insert_default();
+    annotations.insert(sync_options::KEY.to_owned(), options);
 
     let keys = |index: Annotation<Text>| {
         recorded

@@ -79,8 +79,10 @@ impl Reconciler for RivvenCluster {
         status::build(self, &view.observation, decided, now)
     }
 
-    fn status_interval(phase: Phase) -> Duration {
+    fn status_interval(phase: Phase, has_news: bool) -> Duration {
         match phase {
+            // The details of a first start are worth a write only if the start takes long.
+            Phase::Provisioning if !has_news => Duration::from_mins(2),
             // A starting pod passes through several states, which matter only if it stays in one.
             Phase::Provisioning => Duration::from_secs(5),
             _ => STATUS_INTERVAL,
@@ -125,6 +127,10 @@ impl Reconciler for RivvenCluster {
             key.name,
             view.observation.security.served.as_ref(),
         );
+    }
+
+    fn target(&self, step: &Step) -> Option<(&'static str, String)> {
+        execute::target(ObjectKey::of(self).name, step)
     }
 
     async fn execute(&mut self, ctx: &Context, view: &ClusterView, step: &Step) -> StepResult {

@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::PostParams;
+use kube::api::{DeleteParams, PostParams};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::change::pod_check::DryRun;
 use serde_json::{Value, json};
@@ -99,6 +99,19 @@ pub(crate) async fn replacement_refusal(reader: &Reader, set: &StatefulSet) -> O
     // The present StatefulSet still counts against a quota.
     let says_nothing =
         why.contains("exceeded quota") || NOT_POSSIBLE.iter().any(|text| why.contains(text));
+    (!says_nothing).then(|| redact::sanitize(&why, &[]))
+}
+
+/// Returns why this StatefulSet would not be deleted.
+pub(crate) async fn deletion_refusal(reader: &Reader, set: &StatefulSet) -> Option<String> {
+    let namespace = set.namespace().filter(|_| !reader.plan_only)?;
+    let (api, name) = (reader.api::<StatefulSet>(&namespace), set.name_any());
+    let params = DeleteParams::orphan().dry_run();
+    let why = match api.delete(&name, &params).await.err()? {
+        kube::Error::Api(status) if status.code == 404 => return None,
+        error => in_words(&error),
+    };
+    let says_nothing = NOT_POSSIBLE.iter().any(|text| why.contains(text));
     (!says_nothing).then(|| redact::sanitize(&why, &[]))
 }
 

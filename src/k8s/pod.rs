@@ -303,6 +303,10 @@ pub fn stateful_set(set: &StatefulSet) -> facts::StatefulSet {
         last_good: false,
         outdated: None,
         deleting: set.metadata.deletion_timestamp.is_some(),
+        foreign_finalizers: (set.finalizers().iter())
+            .filter(|it| !matches!(it.as_str(), "orphan" | "foregroundDeletion"))
+            .cloned()
+            .collect(),
     }
 }
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::DynamicObject;
-use kube::core::{ApiResource, DeserializeGuard, GroupVersionKind};
-use kube::{Api, Client};
+use kube::api::{DynamicObject, GetParams};
+use kube::core::{ApiResource, DeserializeGuard, GroupVersionKind, Request};
+use kube::{Api, Client, Resource};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::caches::Caches;
@@ -13,7 +14,7 @@ use super::caches::shallow::Each;
 use super::error::ObserveError;
 use super::key::{Namespaced, ObjectKey};
 use super::read_cache::{Key, ReadCache, memory_of};
-use super::{compare, failed_read, object};
+use super::{compare, failed_read, object, read_once};
 
 /// Reads objects that the caches lack. The watches select by the operator's label, which a foreign
 /// object with a conflicting name need not have.
@@ -35,8 +36,23 @@ impl Reader {
         namespace: &str,
         name: &str,
     ) -> Result<Option<K>, ObserveError> {
-        let found = self.api(namespace).get_opt(name).await;
-        found.map_err(|error| failure(&K::kind(&()), namespace, name, error))
+        let (kind, path) = (K::kind(&()), K::url_path(&(), Some(namespace)));
+        let read = async {
+            match self.text(path, name).await {
+                Err(kube::Error::Api(status)) if status.is_not_found() => Ok(None),
+                found => found.map(Some),
+            }
+        };
+        let found = read_once::answer([&kind, namespace, name], read).await;
+        found
+            .and_then(|text| text.as_deref().map(parse).transpose())
+            .map_err(|error| failure(&kind, namespace, name, error))
+    }
+
+    async fn text(&self, path: String, name: &str) -> kube::Result<String> {
+        let request = Request::new(path).get(name, &GetParams::default());
+        let request = request.map_err(kube::Error::BuildRequest)?;
+        self.client.request_text(request).await
     }
 
     /// Returns the `resourceVersion` of a Secret, at most `max_age` old. `None`: it does not exist.
@@ -46,18 +62,27 @@ impl Reader {
         name: &str,
         max_age: Duration,
     ) -> Result<Option<String>, ObserveError> {
-        let key = Key::shared(namespace, format!("metadata of {name}"));
+        let key = version_key(namespace, name);
         if let Some(version) = self.cache.newer_than(&key, max_age) {
             return Ok(Some(version));
         }
-        let found = self.api::<Secret>(namespace).get_metadata_opt(name).await;
-        let found = found.map_err(|error| failure("Secret", namespace, name, error))?;
-        let version = found.map(|secret| secret.metadata.resource_version.unwrap_or_default());
-        match &version {
-            Some(version) => self.cache.insert(key, version.clone(), 0),
+        let read = async {
+            let found = self.api::<Secret>(namespace).get_metadata_opt(name).await?;
+            Ok(found.map(|secret| secret.metadata.resource_version.unwrap_or_default()))
+        };
+        let found = read_once::answer(["version of a Secret", namespace, name], read).await;
+        let version = found.map_err(|error| failure("Secret", namespace, name, error))?;
+        self.record_secret_version(namespace, name, version.as_deref());
+        Ok(version)
+    }
+
+    /// Records the `resourceVersion` of a Secret that was read just now.
+    pub(crate) fn record_secret_version(&self, namespace: &str, name: &str, version: Option<&str>) {
+        let key = version_key(namespace, name);
+        match version {
+            Some(version) => self.cache.insert(key, version.to_owned(), 0),
             None => self.cache.remove(&key),
         }
-        Ok(version)
     }
 
     /// Returns the current version of a custom resource, unless it is gone or malformed.
@@ -109,6 +134,19 @@ impl Reader {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Value>, ObserveError> {
+        let read = self.text_of_kind(kind, namespace, name);
+        let found = read_once::answer([kind, namespace, name], read).await?;
+        let object = found.as_deref().map(parse::<DynamicObject>).transpose();
+        let object = object.map_err(|error| failure(kind, namespace, name, error))?;
+        Ok(object.map(|it| json!(it)))
+    }
+
+    async fn text_of_kind(
+        &self,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<String>, ObserveError> {
         let group = match kind {
             "StatefulSet" | "Deployment" => "apps",
             "Job" | "CronJob" => "batch",
@@ -119,9 +157,9 @@ impl Reader {
             _ => "",
         };
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
-        let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &resource);
-        match api.get(name).await {
-            Ok(found) => Ok(Some(json!(found))),
+        let path = DynamicObject::url_path(&resource, Some(namespace));
+        match self.text(path, name).await {
+            Ok(found) => Ok(Some(found)),
             Err(kube::Error::Api(status)) if status.code == 404 => {
                 // The response names the missing object only if its kind is installed.
                 if status.details.is_some_and(|of| !of.name.is_empty()) {
@@ -133,6 +171,14 @@ impl Reader {
             Err(error) => Err(failure(kind, namespace, name, error)),
         }
     }
+}
+
+fn version_key(namespace: &str, secret: &str) -> Key {
+    Key::shared(namespace, format!("metadata of {secret}"))
+}
+
+fn parse<K: DeserializeOwned>(text: &str) -> kube::Result<K> {
+    serde_json::from_str(text).map_err(kube::Error::SerdeError)
 }
 
 fn failure(kind: &str, namespace: &str, name: &str, error: kube::Error) -> ObserveError {

@@ -37,7 +37,7 @@ pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
             kind: kind.clone(),
             namespace: stored.namespace.clone().unwrap_or_default(),
             name: name.clone(),
-            version: version(&stored).unwrap_or(0),
+            stale_versions: 0..version(&stored).unwrap_or(0),
             at: Instant::now(),
         });
         if is_mutated {
@@ -48,17 +48,42 @@ pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
     });
 }
 
+/// An object that a step is about to change, and its cached version. The response to a deletion or an eviction has
+/// no version to wait for.
+pub(crate) struct Change(PendingWrite);
+
+impl Change {
+    /// Returns `None` if the kind is not watched.
+    pub(crate) fn of(caches: &Caches, kind: &str, namespace: &str, name: String) -> Option<Self> {
+        let cached = caches.version(kind, namespace, &name)?;
+        Some(Self(PendingWrite {
+            kind: kind.to_owned(),
+            namespace: namespace.to_owned(),
+            name,
+            stale_versions: cached..cached + 1,
+            at: Instant::now(),
+        }))
+    }
+
+    /// Records that the step has succeeded.
+    pub(crate) fn record(mut self, memory: &Memory, owner: &str) {
+        self.0.at = Instant::now();
+        memory.update(owner, |state| state.pending_writes.push(self.0));
+    }
+}
+
 /// Returns whether the caches have all our writes for an owner. Closes the race between a write and
 /// its watch event: a decision from the old object would repeat the write until the event arrives.
 pub(crate) fn are_cached(memory: &Memory, caches: &Caches, owner: &str) -> bool {
     let is_pending = |write: &PendingWrite| {
         let version = caches.version(&write.kind, &write.namespace, &write.name);
-        version.is_some_and(|version| version < write.version) && write.at.elapsed() < CACHE_TIMEOUT
+        version.is_some_and(|it| write.stale_versions.contains(&it))
+            && write.at.elapsed() < CACHE_TIMEOUT
     };
     let pending = memory.get(owner, |state| {
         state.pending_writes.retain(is_pending);
         state.pending_writes.shrink_to_fit();
-        state.pending_writes.first().map(|write| write.version)
+        state.pending_writes.first().map(|write| write.at)
     });
     pending.is_none()
 }

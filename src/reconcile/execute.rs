@@ -11,7 +11,9 @@ use super::retry::{self, Retry};
 use super::run::Run;
 use super::steps::StepReporter;
 use crate::k8s::error::ObserveError;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
+use crate::k8s::written::Change;
 use crate::memory::Memory;
 
 /// A rejected step is remembered and changes the next decision, so that follows soon.
@@ -99,6 +101,8 @@ pub(super) struct Executed {
     pub interrupted_for: Option<Duration>,
     /// Set if a step that blocks nothing is still to be done.
     pub requeue_after: Option<Duration>,
+    /// The status reports a failed step.
+    pub has_reported_failure: bool,
 }
 
 pub(super) async fn execute<K: Reconciler>(
@@ -117,7 +121,7 @@ pub(super) async fn execute<K: Reconciler>(
     let mut is_rejected = false;
     let mut events = StepReporter::new(ctx, view);
     for step in decision.steps() {
-        let policy = step.policy();
+        let policy = decision.policy(step);
         let is_blocked = failure.is_some() && !policy.runs_after_failure;
         if is_blocked || !attempt.runs(policy) || refused.contains(step) {
             continue;
@@ -125,12 +129,19 @@ pub(super) async fn execute<K: Reconciler>(
         if is_rejected && !policy.runs_after_rejection {
             break;
         }
-        let objection = basis.objection().filter(|_| decision.needs_live_read(step));
+        let objection = basis.objection().filter(|_| policy.needs_live_read);
+        let namespace = ObjectKey::of(&run.object).namespace;
+        let target = run.object.target(step);
+        let change =
+            target.and_then(|(kind, name)| Change::of(&ctx.observer.caches, kind, namespace, name));
         let result = match objection {
             Some(objection) => Err(objection),
             None => run.object.execute(ctx, view, step).await,
         };
         ctx.record_write(run.object.meta());
+        if let Some(change) = change.filter(|_| result.is_ok()) {
+            change.record(memory, &uid);
+        }
         events.step(&run.object, policy, &result).await;
         match result {
             Err(error) if policy.is_background && error.is_refusal() => {
@@ -157,6 +168,7 @@ pub(super) async fn execute<K: Reconciler>(
         }
     }
     events.flush(&run.object).await;
+    let has_reported_failure = failure.as_ref().is_some_and(|(_, it)| it.is_fault());
     let backoff = failure.map(|(policy, error)| {
         let backoff = retry::back_off(ctx, K::KIND, run.object.meta(), &error.into());
         policy.retry_after(backoff, decision.requeue())
@@ -164,5 +176,6 @@ pub(super) async fn execute<K: Reconciler>(
     Ok(Executed {
         interrupted_for: backoff.or(is_rejected.then_some(AFTER_REJECTION)),
         requeue_after,
+        has_reported_failure,
     })
 }

@@ -15,6 +15,7 @@ mod steps;
 pub(crate) mod unreadable;
 pub(crate) mod warnings;
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,11 +28,13 @@ use tracing::debug;
 
 use self::context::CACHE_LAG;
 use self::execute::{Attempt, Basis, execute, needs_live_read};
+use self::retry::Retry;
 use self::run::Run;
 use crate::k8s::caches::known::{allows, recorded_users};
 use crate::k8s::caches::lists::Unconfirmed;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::malformed::recorded_status;
+use crate::k8s::read_once;
 use crate::memory::Reads;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
@@ -97,40 +100,68 @@ fn announce_namespace(ctx: &Context, namespace: &str, cluster: Option<(&str, &st
     }
 }
 
+/// A decision, and what it was made from.
+struct Decided<K: Reconciler> {
+    view: K::View,
+    decision: Decision<K::Step>,
+    retry: Option<Retry>,
+    basis: Basis,
+}
+
+/// Observes and decides, from a live read if a step needs one. `Break`: the reconcile ends without a decision.
+async fn decide<K: Reconciler>(
+    run: &mut Run<'_, K>,
+) -> Result<ControlFlow<Action, Decided<K>>, ReconcileError> {
+    let ctx = run.ctx;
+    let uid = run.object.uid().unwrap_or_default();
+    let memory = &ctx.observer.memory;
+    let decided = |view, basis| {
+        let decision = K::decide(&view);
+        Decided {
+            retry: retry::pending(memory, &uid, &decision),
+            view,
+            decision,
+            basis,
+        }
+    };
+    let meta = meta::observe(ctx, &run.object, run.phase);
+    let cached: Decided<K> = decided(unreadable::observe(run, meta).await?, Basis::Caches);
+    let attempt = Attempt::after(cached.retry.as_ref());
+    if !confirm::are_caches_behind(memory, &uid)
+        && !needs_live_read(memory, &uid, &cached.decision, attempt)
+    {
+        return Ok(Continue(cached));
+    }
+    Ok(match Box::pin(confirm::observe_live(run)).await {
+        Ok(Some(live)) => Continue(decided(live, Basis::LiveRead)),
+        Ok(None) => Break(Action::await_change()),
+        Err(Unconfirmed::Deferred(wait)) => Break(Action::requeue(wait)),
+        Err(Unconfirmed::Failed(error)) => {
+            let view = &cached.view;
+            if unreadable::waits_for_retry(ctx, &run.object, view, Reads::BeforeStep, &error) {
+                return Err(error.into());
+            }
+            let basis = Basis::FailedRead(error);
+            Continue(Decided { basis, ..cached })
+        }
+    })
+}
+
 /// Observes, decides and acts once. Returns `None` if another pass follows at once.
 async fn pass<K: Reconciler>(
     run: &mut Run<'_, K>,
     began: Instant,
 ) -> Result<Option<Action>, ReconcileError> {
     let ctx = run.ctx;
-    let uid = run.object.uid().unwrap_or_default();
-    let memory = &ctx.observer.memory;
-    let meta = meta::observe(ctx, &run.object, run.phase);
-    let mut view = unreadable::observe(run, meta).await?;
-    let mut decision = K::decide(&view);
-    let mut retry = retry::pending(memory, &uid, &decision);
-
-    let mut basis = Basis::Caches;
-    if confirm::are_caches_behind(memory, &uid)
-        || needs_live_read(memory, &uid, &decision, Attempt::after(retry.as_ref()))
-    {
-        match Box::pin(confirm::observe_live(run)).await {
-            Ok(Some(live)) => {
-                view = live;
-                decision = K::decide(&view);
-                retry = retry::pending(memory, &uid, &decision);
-                basis = Basis::LiveRead;
-            }
-            Ok(None) => return Ok(Some(Action::await_change())),
-            Err(Unconfirmed::Deferred(wait)) => return Ok(Some(Action::requeue(wait))),
-            Err(Unconfirmed::Failed(error)) => {
-                if unreadable::waits_for_retry(ctx, &run.object, &view, Reads::BeforeStep, &error) {
-                    return Err(error.into());
-                }
-                basis = Basis::FailedRead(error);
-            }
-        }
-    }
+    let Decided {
+        view,
+        decision,
+        retry,
+        basis,
+    } = match read_once::during(Box::pin(decide(run))).await? {
+        Continue(decided) => decided,
+        Break(next) => return Ok(Some(next)),
+    };
     log_decision(ctx, &run.object, &basis, &decision);
     let backoff = retry.as_ref().and_then(|it| it.backoff);
     // During a back-off nothing is read, which does not show that the reads work again.
@@ -140,10 +171,11 @@ async fn pass<K: Reconciler>(
 
     // The status comes first, so that users see what is about to happen.
     let is_transient = decision.is_transient() && !run.skipped_phase;
+    let is_status_last = retry.is_none() && decision.is_status_last();
     let delay = report::status_delay(ctx, &run.object, &view, run.phase, &decision);
     let written = match &retry {
         Some(retry) => run.record(&view, &retry.status).await,
-        None if is_transient || delay.is_some() => Ok(()),
+        None if is_transient || is_status_last || delay.is_some() => Ok(()),
         None => run.record(&view, decision.status()).await,
     };
 
@@ -153,6 +185,9 @@ async fn pass<K: Reconciler>(
     };
     let executed = execute(run, &view, &decision, attempt, &basis).await?;
     written?;
+    if is_status_last && !executed.has_reported_failure {
+        run.record(&view, decision.status()).await?;
+    }
     if let Some(wait) = backoff.or(executed.interrupted_for) {
         return Ok(Some(Action::requeue(wait)));
     }

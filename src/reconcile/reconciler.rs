@@ -68,8 +68,9 @@ pub(crate) trait Reconciler:
 
     fn new_status(&self, view: &Self::View, decided: &Status, now: DateTime<Utc>) -> Self::Status;
 
-    /// Returns the time for which changes of the status within this phase are merged into one write.
-    fn status_interval(_phase: Phase) -> Duration {
+    /// Returns the time for which changes of the status within this phase are merged into one write. Without news,
+    /// the message and the state of each condition are the recorded ones.
+    fn status_interval(_phase: Phase, _has_news: bool) -> Duration {
         STATUS_INTERVAL
     }
 
@@ -78,6 +79,12 @@ pub(crate) trait Reconciler:
 
     /// Returns the object on which similar Events of many objects are combined.
     fn event_group(_observed: &Self::View) -> Option<&ObjectReference> {
+        None
+    }
+
+    /// Returns the kind and the name of a watched object that a step patches or deletes. The next reconcile waits
+    /// until the cache shows the change, because the step would seem due again.
+    fn target(&self, _step: &Self::Step) -> Option<(&'static str, String)> {
         None
     }
 

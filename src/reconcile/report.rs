@@ -48,7 +48,8 @@ pub(super) fn status_delay<K: Reconciler>(
     }
     let memory = &ctx.observer.memory;
     let written_at = memory.last_write(meta.uid.as_deref()?).status_at?;
-    let wait = K::status_interval(status.phase()).saturating_sub(written_at.elapsed());
+    let interval = K::status_interval(status.phase(), has_news(object, status));
+    let wait = interval.saturating_sub(written_at.elapsed());
     let has_changed = || object.status() != Some(&object.new_status(view, status, ctx.now()));
     let records_request = || {
         is_unrecorded(
@@ -58,6 +59,15 @@ pub(super) fn status_delay<K: Reconciler>(
         )
     };
     (!wait.is_zero() && has_changed() && !records_request()).then_some(wait)
+}
+
+/// Returns whether the message, or the state of a condition, differs from the recorded one.
+fn has_news<K: Reconciler>(object: &K, status: &Status) -> bool {
+    let recorded = object.conditions().iter();
+    let recorded = recorded.map(|it| [&*it.type_, &*it.status, &*it.reason]);
+    let decided = status.conditions().iter();
+    let decided = decided.map(|it| [it.kind.as_str(), it.status.as_str(), it.reason.as_str()]);
+    object.message() != Some(status.message()) || !recorded.eq(decided)
 }
 
 /// Writes the status if it has changed. `from` is the phase before the decision.
@@ -110,7 +120,7 @@ pub(super) async fn write<K: Reconciler>(
     if changes_phase {
         log_transition(&name, from, decided);
     }
-    // The Event of the step that adds the finalizer says the same.
+    // A new object that only waits for its finalizer is no news.
     let has_event = changes_phase
         && (from, decided.phase(), decided.cause()) != (None, Phase::Pending, Reason::Applying);
     let (warnings, group) = (reported.warnings(decided, has_event), K::event_group(view));

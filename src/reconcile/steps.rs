@@ -40,7 +40,10 @@ impl<'a, K: Reconciler> StepReporter<'a, K> {
         let (outcome, event) = match result {
             Ok(note) => {
                 info!(object = %name, step = %label, outcome = %note);
-                (StepOutcome::Done, Some(Ok(note.clone())))
+                (
+                    StepOutcome::Done,
+                    policy.has_event.then(|| Ok(note.clone())),
+                )
             }
             // The next status reports it.
             Err(error) if error.is_remembered_rejection() => (StepOutcome::Failed, None),

@@ -152,5 +152,5 @@ async fn a_stopped_cluster_raises_its_claim_and_reports_the_result() {
     assert_eq!(world.uid(SETS, "rivven-x"), set);
     changed(&world, json!({ "stopped": false })).await;
     grown(&world, "2Gi").await;
-    assert_ne!(world.uid(SETS, "rivven-x"), set);
+    assert_eq!(world.uid(SETS, "rivven-x"), set);
 }

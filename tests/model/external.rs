@@ -7,7 +7,7 @@ use crate::support::{
     CLAIMS, Served, World, assert_in_phase, assert_phase, assert_reason, changed, cluster,
     clustered, pods, status,
 };
-use rivven_sim::{Entry, Fault, Matcher, Verb};
+use rivven_sim::{Fault, Matcher, Verb};
 use serde_json::{Value, json};
 
 const INGRESSES: &str = "ingresses.networking.k8s.io";
@@ -114,12 +114,11 @@ async fn external_access_is_enabled_changed_and_disabled_without_a_restart() {
         "{} writes, {last} of them to objects since the start",
         log.0.len() - writes
     );
-    assert_eq!(deleted_services(&world), 1);
+    assert_eq!(deletions(&world), 1);
 }
 
-fn deleted_services(world: &World) -> usize {
-    let is_deletion = |entry: &Entry| entry.verb == Verb::Delete && entry.key.plural == "services";
-    world.log().only(is_deletion).0.len()
+fn deletions(world: &World) -> usize {
+    world.log().only(|entry| entry.verb == Verb::Delete).0.len()
 }
 
 #[tokio::test(start_paused = true)]
@@ -194,7 +193,7 @@ async fn foreign_service_is_reported_and_left_unchanged() {
     changed(&world, json!({ "externalAccess": null })).await;
     assert_in_phase(&status(&world), "Ready");
     assert_eq!(there(), before);
-    assert_eq!(deleted_services(&world), 0);
+    assert_eq!(deletions(&world), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,7 +40,7 @@ async fn first_start_creates_objects_but_defers_broker_writes_until_sole_leader(
             .writes()
             .0
             .iter()
-            .all(|entry| entry.verb != Verb::Delete || entry.key.plural == "statefulsets")
+            .all(|entry| entry.verb != Verb::Delete)
     );
 }
 

@@ -107,12 +107,14 @@ fn annotate<B: Served>(world: &World<B>, key: &str, value: &str) {
 #[tokio::test(start_paused = true)]
 async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised() {
     let world = upgraded::<Fleet>(ALONE).await;
-    // The client Service now selects the one pod, and the new StatefulSet creates only placeholder claims.
+    // The claim is protected against Argo CD, the client Service selects the one pod, and the new StatefulSet
+    // creates only placeholder claims.
     let mut written_to_one = written(&world);
     written_to_one.retain(|it| !it.contains("configmaps"));
     assert_eq!(
         written_to_one,
         [
+            "Patch persistentvolumeclaims data-rivven-x-0",
             "Update services rivven-x",
             "Delete statefulsets rivven-x",
             "Create statefulsets rivven-x"
@@ -125,9 +127,11 @@ async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised
         "{advice}"
     );
     let world = upgraded::<Clustered>(CLUSTER).await;
+    let claims = (0..3).map(|nth| format!("Patch persistentvolumeclaims data-rivven-x-{nth}"));
+    let expected = claims.chain([BUDGET_UPDATE.to_owned()]).collect();
     assert_eq!(
         (written(&world), self::advice(&world)),
-        (vec![BUDGET_UPDATE.to_owned()], None),
+        (expected, None),
         "nothing is missing there"
     );
     let budget = world.get("poddisruptionbudgets.policy", "rivven-x-pdb");
@@ -173,7 +177,7 @@ async fn change_without_restart_keeps_the_old_pod_template() {
     let world = upgraded::<Fleet>(ALONE).await;
     let (template, before) = (set(&world)["spec"]["template"].clone(), pods(&world));
     changed(&world, json!({ "metrics": { "enabled": false } })).await;
-    // The StatefulSet is replaced while the broker keeps running.
+    // The upgrade has replaced the StatefulSet, and the volume grows, while the broker keeps running.
     annotate(
         &world,
         "rivven.io/capabilities",

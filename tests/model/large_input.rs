@@ -145,6 +145,25 @@ fn secret(world: &World, name: &str, data: &Value) {
     );
 }
 
+/// `serde_json` before 1.0.157 parsed the value of this key again, each time with a new limit of depth.
+#[tokio::test(start_paused = true)]
+async fn json_that_is_nested_through_strings_does_not_overflow_the_stack() {
+    const KEY: &str = "$serde_json::private::RawValue";
+    let mut nested = "1".to_owned();
+    for _ in 0..200 {
+        let text = ["[".repeat(100), nested, "]".repeat(100)].concat();
+        let escaped = text.replace('\\', "\\u005c").replace('"', "\\u0022");
+        nested = format!(r#"{{"{KEY}":"{escaped}"}}"#);
+    }
+    let world: World = World::started();
+    let mut guest = connect(&json!({ "sinks": sinks(|_| vec!["orders".to_owned()])[..1] }));
+    guest["spec"]["sinks"][0]["config"] = json!({ "extra": { KEY: nested } });
+    world.apply(guest);
+    world.apply_and_settle(released()).await;
+    assert_eq!(status(&world)["phase"], "Ready");
+    assert!(world.status(CONNECTS, "p")["phase"].is_string());
+}
+
 mod benchmark {
     use super::*;
 

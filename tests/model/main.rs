@@ -17,6 +17,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 mod access;
 mod backup_objects;
 mod backups;
+mod budgets;
 mod bundled_worker;
 mod certificates;
 mod changes;

@@ -1,13 +1,13 @@
-//! How many API requests a new cluster needs, and the safety checks that fewer requests must not weaken.
+//! What the few requests of a new cluster must not weaken: its safety checks, and the speed of its status.
 
 use std::time::Duration;
 
-use rivven_sim::{Behaviour, Verb};
-use serde_json::{Value, json};
+use rivven_sim::Behaviour;
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::one_broker::reports;
-use crate::support::{CLUSTERS, EVENTS, SETS, TOPICS, World, change, cluster, status, topic};
+use crate::support::{CLAIMS, CLUSTERS, SETS, TOPICS, World, change, cluster, status, topic};
 
 /// Returns an operator that has filled its caches.
 async fn idle() -> World {
@@ -39,59 +39,6 @@ fn status_writes(world: &World) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn creating_a_cluster_takes_few_api_requests() {
-    let world = idle().await;
-    let requests = || world.log().only(|entry| entry.verb != Verb::Watch).lines();
-    let before = requests().len();
-    create(&world);
-    start_pod(&world, Duration::from_millis(600)).await;
-    world.settle().await.unwrap();
-    let requests = requests().split_off(before);
-    let of_set = |it: &String| it.starts_with("create statefulsets");
-    assert!(requests[..13].iter().any(of_set), "{requests:#?}");
-    // Most of the others replace that StatefulSet once its claim is bound, while the broker starts.
-    assert!(requests.len() <= 64, "{requests:#?}");
-
-    let changes = world.sim.history().into_iter();
-    let mut phases: Vec<Value> = changes
-        .filter(|change| change.key.plural == "rivvenclusters")
-        .filter_map(|change| change.after?.pointer("/status/phase").cloned())
-        .collect();
-    phases.dedup();
-    assert_eq!(phases, ["Pending", "Provisioning", "Ready"]);
-    assert!(status(&world)["remembered"]["rivven.io/canary"].is_string());
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_event_lists_the_objects_that_were_created() {
-    let world = idle().await;
-    create(&world);
-    reports(&world, "AsWanted").await;
-    let events = world.list(EVENTS);
-    let mut reasons: Vec<_> = events.iter().map(|it| it["reason"].as_str()).collect();
-    reasons.sort_unstable();
-    reasons.dedup();
-    let of_protection = [Some("OrphanStatefulSet"), Some("RecordRebuild")];
-    reasons.retain(|it| !of_protection.contains(it));
-    assert_eq!(
-        reasons,
-        ["AddFinalizer", "Apply", "Applying", "AsWanted"].map(Some)
-    );
-    let applied = events.iter().find(|event| event["reason"] == "Apply");
-    let objects = [
-        "Secret rivven-x-auth",
-        "ConfigMap rivven-x-config",
-        "Service rivven-x-headless",
-        "Service rivven-x",
-        "PodDisruptionBudget rivven-x-pdb",
-        "NetworkPolicy rivven-x",
-        "StatefulSet rivven-x",
-    ];
-    let note = objects.map(|object| format!("{object} created")).join(", ");
-    assert_eq!(applied.unwrap()["note"], note);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_unwatched_foreign_object_is_kept_and_no_broker_starts() {
     for (resource, kind, name) in [
         ("secrets", "Secret", "rivven-x-auth"),
@@ -115,6 +62,26 @@ async fn an_unwatched_foreign_object_is_kept_and_no_broker_starts() {
         world.delete(resource, name);
         reports(&world, "AsWanted").await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unwatched_foreign_claim_is_kept_and_no_broker_starts() {
+    let world = idle().await;
+    let foreign = world.sim.apply(json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": "data-rivven-x-0" },
+        "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } },
+    }));
+    create(&world);
+    reports(&world, "StaleVolume").await;
+    assert_eq!(
+        world.uid(CLAIMS, "data-rivven-x-0"),
+        foreign["metadata"]["uid"]
+    );
+    for resource in [SETS, "networkpolicies.networking.k8s.io"] {
+        assert_eq!(world.list(resource).len(), 0, "{resource}");
+    }
+    world.delete(CLAIMS, "data-rivven-x-0");
+    reports(&world, "AsWanted").await;
 }
 
 #[tokio::test(start_paused = true)]

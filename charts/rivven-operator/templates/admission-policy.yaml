@@ -151,7 +151,7 @@ spec:
     - expression: >-
         variables.kind != 'persistentvolumeclaims' ||
         request.name.matches('^data-rivven-.+-[0-9]+$') && (request.operation != 'CREATE' ||
-          has(object.metadata.annotations) && 'rivven.io/restoring' in object.metadata.annotations)
+          object.metadata.?annotations.orValue({}).exists(key, key in ['rivven.io/source', 'rivven.io/restoring']))
       message: the operator may write only volume claims of brokers
     - expression: >-
         variables.kind != 'persistentvolumes' ||

@@ -94,10 +94,10 @@ pub fn is_safe_downgrade(
         && version_key(requested) < version_key(running)
 }
 
-/// Whether this pod is the first to use its volume, judged by the StatefulSet controller creating both
-/// together. A new claim may be bound to a recovered volume, but then `has_run` is true.
-pub const fn is_first_pod(created_after_claim: TimeDelta, has_run: bool) -> bool {
-    created_after_claim.num_seconds() <= 2 && !has_run
+/// Whether this pod is the first to use its volume, because it was created as soon as it could use
+/// that volume. A new claim may be bound to a recovered volume, but then `has_run` is true.
+pub const fn is_first_pod(delay: TimeDelta, has_run: bool) -> bool {
+    delay.num_seconds() <= 2 && !has_run
 }
 
 /// The annotation `rivven.io/upgrade-from`. It is written together with the pod template of a newer

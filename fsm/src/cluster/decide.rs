@@ -5,13 +5,14 @@
 
 use crate::cluster::intent::foreign_scaling::ForeignScaling;
 use crate::cluster::intent::operations;
+use crate::cluster::observation::rebuild::Stage;
 use crate::cluster::observation::{Object, Observation};
 use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::{PlanContext, background, canary, deletion, restore, storage};
 use crate::cluster::report::{authorities, copies, losses, outages, serving, sidecars, warnings};
 use crate::cluster::step::Step;
 use crate::cluster::{forecast, retry, successor};
-use crate::facts::Admission;
+use crate::facts::{Admission, Presence};
 use crate::phase::{Kind, Phase};
 use crate::reconcile::{Decision, Intent};
 use crate::status::{Finding, Planned, Reason};
@@ -67,11 +68,45 @@ fn decision(observed: &Observation, forecast: Forecaster) -> Decision<Step> {
         .with_background(steps)
         .requeue_after(after_secrets)
         .requeue_after(warnings::requeue_after(observed));
-    // A write of the StatefulSet fails if that was stale, and restarts no broker unless it changes the pods.
-    let is_new = observed.objects.stateful_set.is_none() && !observed.has_served();
-    let keeps_pods = is_new || observed.rollout.same_template;
     Decision::new(Kind::Cluster, meta.last_phase, intent)
-        .with_harmless(|step| keeps_pods && *step == Step::Apply(Object::StatefulSet))
+        .with_harmless(|step| is_harmless(observed, step))
+        .without_events(|step| is_routine(observed, step))
+}
+
+/// Whether the objects of a new cluster are being created.
+fn is_creating(observed: &Observation) -> bool {
+    observed.objects.stateful_set.is_none() && !observed.has_served()
+}
+
+/// Whether a step that needs a live read in general can do without one now.
+fn is_harmless(observed: &Observation, step: &Step) -> bool {
+    let rebuild = &observed.recovery.rebuild;
+    match step {
+        // The write fails if the StatefulSet was stale, and restarts no broker unless it changes the pods.
+        Step::Apply(Object::StatefulSet) => is_creating(observed) || observed.rollout.same_template,
+        // No broker has the certificate yet, and a live read would not read the Secrets again.
+        Step::CreateCa | Step::IssueCertificate { .. } => is_creating(observed),
+        // The write of the next phase precedes the step, and fails if the cluster was stale.
+        Step::CreateVolume => {
+            rebuild.stage == Stage::Off && observed.meta.last_phase == Some(Phase::Pending)
+        }
+        // The write fails if the cluster was stale, and ends neither a loss nor a request for a rebuild.
+        Step::RecordRebuild(Stage::Protected) => {
+            !rebuild.stage.lacks_volume() && !rebuild.requested
+        }
+        _ => false,
+    }
+}
+
+/// The Event of the phase reports a creation. A stale object follows the operator's records, and not an edit.
+fn is_routine(observed: &Observation, step: &Step) -> bool {
+    match step {
+        Step::Apply(object) if observed.objects.presence(*object) == Some(&Presence::Stale) => true,
+        Step::Apply(_) | Step::CreateVolume | Step::CreateCa | Step::IssueCertificate { .. } => {
+            is_creating(observed)
+        }
+        _ => false,
+    }
 }
 
 /// Asks the planners.
@@ -80,7 +115,10 @@ fn intent(context: &PlanContext<'_>, forecast: Forecaster) -> Intent<Step> {
         return scaling.undo(intent(&PlanContext::new(&scaling.undone()), forecast));
     }
     let intent = operations::intent(context);
-    if intent.reason() == Reason::AsWanted && !context.observed.spec.paused {
+    if intent.reason() == Reason::AsWanted
+        && intent.steps.is_empty()
+        && !context.observed.spec.paused
+    {
         return intent;
     }
     let plan = forecast(context);

@@ -29,7 +29,7 @@ pub enum Step {
         object: Object,
         uid: String,
     },
-    /// Creates the volume claim of the first broker, marked as not restored yet.
+    /// Creates the volume claim of a single broker. For a restore, it is marked as not restored yet.
     CreateVolume,
     /// Removes the "not restored" mark that `CreateVolume` set, so that a broker may start on the volume.
     ReleaseVolume {
@@ -151,7 +151,7 @@ pub enum Step {
     CreateCanary {
         container: String,
     },
-    /// Records the canary's results on the cluster.
+    /// Records the canary's results on the cluster. A first canary also records that the volume is in use.
     RecordCanary(canary::State),
     /// Sets the CPU and memory of a running pod to those of the template.
     ResizePod {
@@ -232,6 +232,28 @@ impl Step {
                 | Self::RecordCaReplacement
                 | Self::RefreshPod { .. }
                 | Self::Job(_)
+        )
+    }
+
+    /// Whether the step only records what the operator must remember, which is of no interest to a user.
+    const fn is_bookkeeping(&self) -> bool {
+        matches!(
+            self,
+            Self::AddFinalizer
+                | Self::RemoveFinalizer
+                | Self::MarkFormed
+                | Self::TryExpansion { .. }
+                | Self::RecordGrowth { .. }
+                | Self::RecordMoves { .. }
+                | Self::RecordEmpty { .. }
+                | Self::RecordRebuild(_)
+                | Self::RecordAborted { .. }
+                | Self::RecordLosses { .. }
+                | Self::LabelClaim { .. }
+                | Self::RecordNamespaces { .. }
+                | Self::RecordCa { .. }
+                | Self::RecordCaPublication { .. }
+                | Self::RecordCaReplacement
         )
     }
 
@@ -335,6 +357,7 @@ impl ReconcileStep for Step {
             | Self::RecordAborted { .. }
             | Self::RecordLosses { .. }
             | Self::RecordNamespaces { .. }
+            | Self::RecordCa { .. }
             | Self::LabelClaim { .. } => true,
             _ => is_of_canary,
         };
@@ -349,6 +372,7 @@ impl ReconcileStep for Step {
                             ..
                         }
                 ),
+                has_event: !self.is_bookkeeping(),
                 ..StepPolicy::background(self)
             };
         }
@@ -361,6 +385,9 @@ impl ReconcileStep for Step {
             runs_first: is_of_canary,
             // The phase reports the canary's results.
             reports_success: !is_of_canary,
+            has_event: !self.is_bookkeeping(),
+            precedes_status: is_of_canary
+                || *self == Self::RecordRebuild(rebuild::Stage::Protected),
             removes_finalizer: *self == Self::RemoveFinalizer,
             ..StepPolicy::named(self)
         }

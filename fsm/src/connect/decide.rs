@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::observation::Observation;
+use super::observation::{Object, Observation, Worker};
+use super::placement::is_job;
 use super::plan::SOON;
 use super::reconnect::{are_reconnecting, awaits_first_report};
 use super::step::Step;
 use super::{deletion, edit, rollout};
 use crate::access::LOGIN_POLL;
-use crate::facts::Cluster;
+use crate::facts::{Cluster, Presence};
 use crate::phase::{Kind, Phase};
 use crate::reconcile::{Decision, Intent};
 use crate::status::{Finding, Reason};
@@ -45,6 +46,35 @@ pub fn decide(observed: &Observation) -> Decision<Step> {
         .about(meta)
         .with_background(background);
     Decision::new(Kind::Connect, meta.last_phase, intent)
+        .with_harmless(|step| is_harmless(observed, step))
+        .without_events(|step| is_creation(observed, step) || is_record(observed, step))
+}
+
+/// A new connect's steps only create, and its first record carries the version of the ConfigMap. But only a live read
+/// shows that another connect has taken a slot, or that a finite source has completed.
+fn is_harmless(observed: &Observation, step: &Step) -> bool {
+    let starts_job = matches!(step, Step::Apply(Object::Worker(index)) if is_job(*index));
+    let is_first_record = is_new(observed) && is_record(observed, step);
+    (is_creation(observed, step) || is_first_record) && !observed.may_read_slot && !starts_job
+}
+
+fn is_new(observed: &Observation) -> bool {
+    !observed.meta.last_phase.is_some_and(Phase::has_served)
+}
+
+/// Whether the step belongs to the creation of a connect, which the Event of the phase reports.
+fn is_creation(observed: &Observation, step: &Step) -> bool {
+    let creates = match step {
+        Step::Apply(object) => observed.spec.presence(*object) == Some(&Presence::Missing),
+        step => matches!(step, Step::CommitStartOffsets { .. }),
+    };
+    creates && is_new(observed) && !observed.spec.workers.iter().any(Worker::exists)
+}
+
+/// Whether the step only updates what the ConfigMap records about the workers.
+fn is_record(observed: &Observation, step: &Step) -> bool {
+    *step == Step::Apply(Object::ConfigMap)
+        && observed.spec.presence(Object::ConfigMap) == Some(&Presence::Stale)
 }
 
 fn background_steps(observed: &Observation) -> Vec<Step> {

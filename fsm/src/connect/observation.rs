@@ -251,6 +251,8 @@ pub struct Observation {
     pub last_errors: BTreeMap<Connector, LastError>,
     /// A source packs changes for a topic that the cluster's record lacks.
     pub has_unrecorded_packs: bool,
+    /// A source may read a replication slot, which another connect may want too.
+    pub may_read_slot: bool,
     pub warnings: Warnings,
 }
 

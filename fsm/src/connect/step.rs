@@ -64,6 +64,7 @@ impl ReconcileStep for Step {
         ) {
             return StepPolicy {
                 needs_live_read: matches!(self, Self::Job(_)),
+                has_event: *self != Self::RecordPacks,
                 ..StepPolicy::background(self)
             };
         }
@@ -86,6 +87,7 @@ impl ReconcileStep for Step {
             ),
             // The other steps expect a refused topic to exist.
             runs_after_rejection: matches!(self, Self::CreateTopic { .. }),
+            has_event: !matches!(self, Self::AddFinalizer | Self::RemoveFinalizer),
             removes_finalizer: *self == Self::RemoveFinalizer,
             ..StepPolicy::named(self)
         }

@@ -25,4 +25,6 @@ pub struct StatefulSet {
     /// Set if the pods lack a fix that their next restart applies.
     pub outdated: Option<Outdated>,
     pub deleting: bool,
+    /// The finalizers of other controllers, which keep it after its deletion.
+    pub foreign_finalizers: Vec<String>,
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::intent::Intent;
-use super::steps::ReconcileStep;
+use super::steps::{ReconcileStep, StepPolicy};
 use crate::phase::{Kind, Phase};
 use crate::status::{Assessment, Finding, Reason, Status};
 
@@ -14,6 +14,8 @@ pub struct Decision<S> {
     steps: Vec<S>,
     /// The steps that could do harm in general, but not in the observed state.
     harmless: Vec<S>,
+    /// The steps that get an Event in general, but not in the observed state.
+    unannounced: Vec<S>,
     requeue: Option<Duration>,
     /// It is still true after a step has failed.
     assessment: Assessment,
@@ -46,6 +48,7 @@ impl<S: ReconcileStep> Decision<S> {
             status,
             steps,
             harmless: Vec::new(),
+            unannounced: Vec::new(),
             assessment,
         }
     }
@@ -55,6 +58,28 @@ impl<S: ReconcileStep> Decision<S> {
         let harmless = self.steps.iter().filter(|it| is_harmless(it));
         self.harmless = harmless.cloned().collect();
         self
+    }
+
+    /// Leaves out the Events of the steps that tell a user nothing new in the observed state.
+    pub(crate) fn without_events(mut self, is_routine: impl Fn(&S) -> bool) -> Self {
+        let routine = self.steps.iter().filter(|it| is_routine(it));
+        self.unannounced = routine.cloned().collect();
+        self
+    }
+
+    /// Returns the rules by which one of the steps runs in the observed state.
+    pub fn policy(&self, step: &S) -> StepPolicy {
+        let policy = step.policy();
+        StepPolicy {
+            needs_live_read: self.needs_live_read(step),
+            has_event: policy.has_event && !self.unannounced.contains(step),
+            ..policy
+        }
+    }
+
+    /// Whether the status is written after the steps.
+    pub fn is_status_last(&self) -> bool {
+        !self.steps.is_empty() && self.steps.iter().all(|it| it.policy().precedes_status)
     }
 
     /// Whether one of the steps may run only if this decision was made from the API server's state.

@@ -29,9 +29,14 @@ pub struct StepPolicy {
     pub needs_live_read: bool,
     /// It fails if the object was stale, as the write of the status would.
     pub detects_stale_object: bool,
+    /// It only keeps a record on the object, with the object's version as a precondition. If all steps have this
+    /// rule, the status is written after them, and so needs no second write for its copy of the record.
+    pub precedes_status: bool,
     pub removes_finalizer: bool,
-    /// Its success is logged, and gets an Event. A failure always does.
+    /// Its success is logged. A failure always is.
     pub reports_success: bool,
+    /// A success that is logged also gets an Event. The operator's bookkeeping gets none, unless it fails.
+    pub has_event: bool,
 }
 
 impl StepPolicy {
@@ -46,8 +51,10 @@ impl StepPolicy {
             runs_after_rejection: false,
             needs_live_read: true,
             detects_stale_object: false,
+            precedes_status: false,
             removes_finalizer: false,
             reports_success: true,
+            has_event: true,
         }
     }
 

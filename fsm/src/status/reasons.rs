@@ -607,9 +607,9 @@ reasons! {
     /// Another cluster has taken over this cluster's backup archive. No record is lost, but new records are not backed
     /// up.
     Warning: ArchiveTakenOver needs action => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
-    /// Kubernetes refuses the StatefulSet that keeps an empty broker from starting after its volume claim is lost. The
-    /// present StatefulSet stays.
-    Warning: VolumeUnprotected [Risk, RebuildComplete] => "Change the admission policy or quota that the message names. The operator then replaces the StatefulSet, which restarts no broker.",
+    /// The StatefulSet of release 0.1 cannot be replaced by one that keeps an empty broker from starting after its volume
+    /// claim is lost. The present StatefulSet stays.
+    Warning: VolumeUnprotected [Risk, RebuildComplete] => "Change the admission policy or permission that the message names, or remove the finalizer that it names. The operator then replaces the StatefulSet, which restarts no broker.",
     /// `externalAccess` would let anybody read and delete every record, so its Services lead to no broker.
     Warning: ExternalAccessBlocked needs action [Risk, SettingsApplied] => "Require logins with `auth`, or client certificates with `tls.clientCaSecretName`. Or restrict the clients with `externalAccess.loadBalancerSourceRanges` or `networkPolicy.clientsFrom`. To admit anybody, set `externalAccess.withoutLogin: true`.",
     /// Expired records are kept, because a sink has not delivered them and the volume has room.

@@ -22,7 +22,10 @@ pub fn decide(observed: &Observation) -> Decision<Step> {
         .with_ignored(&observed.ignored)
         .with_ignored(waiting_revocation(observed).as_slice())
         .about(&observed.meta);
+    // The Event of the phase reports the first Secret.
+    let is_new = !observed.meta.last_phase.is_some_and(Phase::has_served);
     Decision::new(Kind::User, observed.meta.last_phase, intent)
+        .without_events(|step| is_new && *step == Step::Apply)
 }
 
 fn intent(observed: &Observation) -> Intent<Step> {

@@ -334,6 +334,7 @@ prop_compose! {
             last_good: replicas % 2 == 0,
             outdated: None,
             deleting,
+            foreign_finalizers: Vec::new(),
         }
     }
 }

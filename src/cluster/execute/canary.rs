@@ -2,9 +2,14 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use rivven_fsm::cluster::Observation;
 use rivven_fsm::cluster::canary::{self, State};
+use rivven_fsm::cluster::plan::protection;
+use rivven_fsm::cluster::rebuild::Stage;
+use serde_json::json;
 
 use super::record::annotate;
+use super::restore::stage_patch;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, CanaryTopic};
@@ -52,20 +57,27 @@ pub(super) async fn create_canary(
 }
 
 /// Sends the `resourceVersion`, so that the write cannot undo a user's confirmation of data loss. The new
-/// `state` no longer shows the `lost` records, so those are in the same write.
+/// `state` no longer shows the lost records, so those are in the same write.
 pub(crate) async fn record_canary(
     executor: &Executor,
     cluster: &mut RivvenCluster,
+    view: &ClusterView,
     state: &State,
-    lost: &[String],
 ) -> StepResult {
+    let Observation { meta, recovery, .. } = &view.observation;
+    let lost = recovery.canary.losses(meta, recovery.request.as_ref());
     let record = Record {
         cluster: cluster.uid(),
         state: state.clone(),
     };
-    let mut annotations = RECORD.patch(Some(&record));
+    let mut annotations = if protection::begins_with_canary(&view.observation, state) {
+        stage_patch(cluster, view, Stage::Protected)
+    } else {
+        json!({})
+    };
+    annotations.store(RECORD, &record);
     if !lost.is_empty() {
-        annotations.store(annotations::RECORDS_LOST, &losses::with(cluster, lost));
+        annotations.store(annotations::RECORDS_LOST, &losses::with(cluster, &lost));
         // On another state of the volume, the same offsets are other records.
         annotations.erase(annotations::LOSSES_SEEN);
     }

@@ -2,7 +2,8 @@
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::ResourceExt;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use rivven_fsm::cluster::Restored;
 use rivven_fsm::facts::quantity;
 use serde_json::{Value, json};
@@ -11,10 +12,23 @@ use crate::annotations::{self, Annotations};
 use crate::cluster::view::ClusterView;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod::APPLICATION;
-use crate::k8s::write::error::StepResult;
-use crate::k8s::write::executor::Executor;
+use crate::k8s::write::error::{StepError, StepResult};
+use crate::k8s::write::executor::{Executor, MANAGER};
 use crate::k8s::write::patch::conflict_if_gone;
 use crate::names;
+
+pub(super) async fn create(executor: &Executor, view: &ClusterView) -> StepResult {
+    let Some(claim) = view.volume.as_deref() else {
+        return Err(StepError::Internal("the claim was not rendered".to_owned()));
+    };
+    let params = PostParams {
+        field_manager: Some(MANAGER.to_owned()),
+        ..PostParams::default()
+    };
+    let api = executor.api(&claim.namespace().unwrap_or_default());
+    api.create(&params, claim).await?;
+    Ok(format!("volume claim {} created", claim.name_any()))
+}
 
 /// Every request names the uid, so that it cannot change a newer claim of the same name.
 pub(super) struct Claim<'a> {

@@ -13,7 +13,8 @@ mod workload;
 use chrono::SecondsFormat;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
-use rivven_fsm::cluster::{Move, Object, Observation};
+use rivven_fsm::cluster::rebuild::Stage;
+use rivven_fsm::cluster::{Move, Object};
 use serde_json::{Value, json};
 
 use self::admin::{bootstrap, run_on_leader};
@@ -22,6 +23,8 @@ use self::claim::Claim;
 use self::own_ca::OwnCa;
 use self::record::annotate;
 use self::workload::Workload;
+use super::checks::replacement;
+use super::observe::live::object_name;
 use super::optional::Optional;
 use super::view::ClusterView;
 use super::{losses, moves, rejections};
@@ -48,9 +51,12 @@ pub(super) async fn execute(
     let executor = &ctx.executor;
     record_earlier_records(executor, cluster, view, step).await?;
     match step {
-        Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
-            executor.ensure_leader()?;
-        }
+        Step::AddFinalizer
+        | Step::Apply(_)
+        | Step::CreateVolume
+        | Step::CreateCanary { .. }
+        | Step::RecordCanary(_)
+        | Step::RecordRebuild(Stage::Protected) => executor.ensure_leader()?,
         _ if step.is_background() => executor.ensure_leader()?,
         _ => executor.ensure_sole_leader().await?,
     }
@@ -74,8 +80,40 @@ pub(super) async fn execute(
             optional.record_refusal(*object, &error.to_string());
             Err(error.into_remembered_rejection())
         }
+        // A webhook that supports no dry run refuses only now.
+        (Step::OrphanStatefulSet { .. }, Err(error))
+            if error.is_refusal() && view.observation.recovery.rebuild.is_for_single_broker() =>
+        {
+            replacement::record_refusal(
+                &executor.read_cache,
+                ObjectKey::of(cluster),
+                error.to_string(),
+            );
+            Err(error.into_remembered_rejection())
+        }
         (_, outcome) => remember_outcome(executor, step, outcome),
     }
+}
+
+/// Returns the kind and the name of the object that a step changes without [`Executor::store`].
+pub(super) fn target(cluster: &str, step: &Step) -> Option<(&'static str, String)> {
+    const CLAIM: &str = "PersistentVolumeClaim";
+    let owned = |object: Object| (object.kind(), object_name(cluster, object));
+    Some(match step {
+        Step::DeleteObject { object, .. } => owned(*object),
+        Step::Scale { .. } | Step::OrphanStatefulSet { .. } | Step::DeleteStatefulSet { .. } => {
+            owned(Object::StatefulSet)
+        }
+        Step::RestartPod { ordinal, .. } | Step::DeletePod { ordinal, .. } => {
+            ("Pod", names::pod(cluster, *ordinal))
+        }
+        Step::CreateVolume => (CLAIM, names::claim(cluster, 0)),
+        Step::ExpandVolume { claim, .. }
+        | Step::ReleaseVolume { claim, .. }
+        | Step::LabelClaim { claim, .. }
+        | Step::DeleteVolume { claim, .. } => (CLAIM, claim.clone()),
+        _ => return None,
+    })
 }
 
 /// Turns the default of `storage.deleteExpired` off, before a step gives the cluster records that it has not written.
@@ -148,7 +186,7 @@ async fn run_step(
         Step::DeleteObject { object, uid } => {
             delete_owned(executor, view.live.get(object), uid).await
         }
-        Step::CreateVolume => executor.write(view.volume.as_ref(), None, None).await,
+        Step::CreateVolume => claim::create(executor, view).await,
         Step::ReleaseVolume {
             claim,
             uid,
@@ -168,11 +206,7 @@ async fn run_step(
         Step::CreateCanary { container } => {
             create_canary(executor, cluster, view, brokers, container).await
         }
-        Step::RecordCanary(state) => {
-            let Observation { meta, recovery, .. } = &view.observation;
-            let losses = recovery.canary.losses(meta, recovery.request.as_ref());
-            record_canary(executor, cluster, state, &losses).await
-        }
+        Step::RecordCanary(state) => record_canary(executor, cluster, view, state).await,
         Step::RecordRebuild(stage) => {
             restore::record_rebuild(executor, cluster, view, *stage).await
         }

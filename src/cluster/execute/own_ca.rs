@@ -58,7 +58,11 @@ impl OwnCa<'_> {
 
     /// Sets these entries and the desired metadata. All other entries stay, so no key of a CA is lost.
     async fn write(&self, secret: &SecretView, entries: Texts) -> StepResult {
-        let live = self.read(secret).await?;
+        // The creation fails if the Secret has appeared meanwhile.
+        let live = match secret.version {
+            Some(_) => self.read(secret).await?,
+            None => None,
+        };
         let mut data = live.as_ref().map(texts).unwrap_or_default();
         data.extend(entries);
         let live = live.map(without_data);

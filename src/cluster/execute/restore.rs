@@ -5,7 +5,7 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::record::annotate;
 use crate::annotations::{self, Annotations};
@@ -24,6 +24,12 @@ pub(crate) async fn record_rebuild(
     view: &ClusterView,
     stage: Stage,
 ) -> StepResult {
+    annotate(executor, cluster, stage_patch(cluster, view, stage)).await?;
+    Ok(format!("annotation {} updated", annotations::REBUILD_STATE))
+}
+
+/// Returns the annotations that record a stage, with the size of the volume.
+pub(super) fn stage_patch(cluster: &RivvenCluster, view: &ClusterView, stage: Stage) -> Value {
     let mut record = recorded(cluster);
     // The loss that the completed rebuild has recorded names them.
     if matches!(record.stage, Stage::Rebuilding { since, .. } if record.rebuilt_at >= Some(since)) {
@@ -38,8 +44,7 @@ pub(crate) async fn record_rebuild(
     if !stage.lacks_volume() || view.observation.recovery.rebuild.is_blank {
         annotations.erase(annotations::REBUILD);
     }
-    annotate(executor, cluster, annotations).await?;
-    Ok(format!("annotation {} updated", annotations::REBUILD_STATE))
+    annotations
 }
 
 /// This is one write, so that the protection cannot end while the cluster still expects records.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
@@ -96,7 +97,7 @@ pub(crate) async fn read<'a>(
     let claims = own_claims(caches, key);
     // The ConfigMap has a copy for the time in which the StatefulSet is replaced. If no volume is known
     // to belong to the cluster, no broker ever ran and the history is empty.
-    let copy = own_map.filter(|_| !claims.is_empty() || rebuild != Stage::Off);
+    let copy = own_map.filter(|_| claims.iter().any(|it| !is_new(it)) || rebuild != Stage::Off);
     let record = own_set.map(Resource::meta).or(copy.map(Resource::meta));
     let history = record.map(history::read).unwrap_or_default();
     let moves = cluster.annotations().load(annotations::MOVES);
@@ -126,6 +127,11 @@ pub(crate) async fn read<'a>(
     let first_pod = broker_pod(caches, key, 0);
     let first_claim = caches.claims.get(key.namespace, &names::claim(key.name, 0));
     let (pod, claim) = (first_pod.as_deref(), first_claim.as_deref());
+    // The operator's own claim may be much older than its StatefulSet, and a placeholder much younger.
+    let first_start = match own_set.filter(|it| rebuild == Stage::Off && creates_placeholders(it)) {
+        Some(set) => set.creation_timestamp(),
+        None => claim.and_then(ResourceExt::creation_timestamp),
+    };
     Ok(LiveCluster {
         may_correct_storage,
         cluster,
@@ -138,7 +144,7 @@ pub(crate) async fn read<'a>(
         has_new_defaults,
         moves: moves.map(|text| moves::parse(text)).unwrap_or_default(),
         is_first_pod: history.last_good.is_none()
-            && is_first_pod(cluster, pod, claim).unwrap_or(false),
+            && is_first_pod(cluster, pod, first_start.as_ref()).unwrap_or(false),
         has_history: history.last_good.is_some() || has_history(cluster, pod),
         keeps_storage_class: awaits_rebuilt_volume || keeps_storage_class(caches, cluster, own_set),
         provisioned_bytes: claims
@@ -248,12 +254,22 @@ fn has_history(cluster: &RivvenCluster, first: Option<&Pod>) -> bool {
         || first.is_some_and(|it| pod::facts(it).ready || pod::has_been_ready(it))
 }
 
+/// Returns true if the operator has created a claim for a first start, and nothing provisions it yet.
+fn is_new(claim: &PersistentVolumeClaim) -> bool {
+    claim.annotations().has(annotations::SOURCE) && pod::is_unprovisioned(claim)
+}
+
+fn creates_placeholders(set: &StatefulSet) -> bool {
+    stateful_set::claim_spec(set).is_some_and(|it| it.volume_name.as_deref() == Some(NO_VOLUME))
+}
+
+/// `first_start` is the time from which a pod could use the volume.
 fn is_first_pod(
     cluster: &RivvenCluster,
     first: Option<&Pod>,
-    claim: Option<&PersistentVolumeClaim>,
+    first_start: Option<&Time>,
 ) -> Option<bool> {
-    let later = pod::time(&first?.creation_timestamp()?) - pod::time(&claim?.creation_timestamp()?);
+    let later = pod::time(&first?.creation_timestamp()?) - pod::time(first_start?);
     let has_run =
         canary::recorded(cluster).created || cluster.annotations().has(annotations::FORMED);
     Some(rivven_fsm::change::release::is_first_pod(later, has_run))
@@ -330,9 +346,12 @@ impl LiveCluster<'_> {
     }
 
     pub(crate) fn creates_placeholders(&self) -> bool {
-        self.own_set()
-            .and_then(stateful_set::claim_spec)
-            .is_some_and(|it| it.volume_name.as_deref() == Some(NO_VOLUME))
+        self.own_set().is_some_and(creates_placeholders)
+    }
+
+    /// Returns true if the StatefulSet would replace the lost volume of a single broker by an empty one.
+    pub(crate) fn has_unprotected_volume(&self, is_single: bool) -> bool {
+        is_single && self.rebuild != Stage::Off && !self.creates_placeholders()
     }
 
     pub(crate) fn has_confirmed_open(&self, logins_ended: i64) -> bool {

@@ -44,9 +44,13 @@ pub(crate) fn external_objects(
         .iter()
         .filter_map(|service| ordinal(&service.metadata))
         .filter(|ordinal| !stays(*ordinal));
+    // An Ingress that the watch has missed is only deleted later, so a live read need not look for one.
+    let ingress = caches
+        .ingresses
+        .last_seen(cluster.namespace, &names::ingress(cluster.name));
     ordinals
         .map(Object::ExternalService)
-        .chain([Object::Ingress])
+        .chain(ingress.map(|_| Object::Ingress))
         .collect()
 }
 

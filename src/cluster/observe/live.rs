@@ -33,7 +33,7 @@ pub(crate) fn cached_config_map(caches: &Caches, key: ObjectKey<'_>) -> Option<A
         .get(key.namespace, &names::config_map(key.name))
 }
 
-fn object_name(cluster: &str, object: Object) -> String {
+pub(crate) fn object_name(cluster: &str, object: Object) -> String {
     match object {
         Object::AuthSecret => names::auth_secret(cluster),
         Object::Certificate => names::certificate(cluster),

@@ -74,24 +74,26 @@ pub(crate) async fn read(reader: &Reader, live: &LiveCluster<'_>) -> Option<Live
 }
 
 async fn read_secret(reader: &Reader, cluster: ObjectKey<'_>, name: &str) -> Read {
-    let version = reader
-        .secret_version(cluster.namespace, name, SECRET_MAX_AGE)
-        .await?;
-    let entry = cluster.cache_key(name);
-    let cached = reader
-        .cache
-        .get::<Arc<Content>>(&entry)
-        .filter(|it| it.version == version);
-    if version.is_none() || cached.is_some() {
-        return Ok(cached);
+    let (namespace, entry) = (cluster.namespace, cluster.cache_key(name));
+    if let Some(cached) = reader.cache.get::<Arc<Content>>(&entry) {
+        let version = reader
+            .secret_version(namespace, name, SECRET_MAX_AGE)
+            .await?;
+        if version == cached.version {
+            return Ok(Some(cached));
+        }
+        reader.cache.remove(&entry);
     }
-    let Some(secret) = reader.get::<Secret>(cluster.namespace, name).await? else {
+    let secret = reader.get::<Secret>(namespace, name).await?;
+    let version = secret.as_ref().and_then(ResourceExt::resource_version);
+    reader.record_secret_version(namespace, name, version.as_deref());
+    let Some(secret) = secret else {
         return Ok(None);
     };
     let data = texts(&secret);
     let (certificate, names) = ca::read_certificate(&data).unzip();
     let content = Arc::new(Content {
-        version: secret.resource_version(),
+        version,
         object: without_data(secret),
         cas: ca::read_cas(&data),
         certificate,

@@ -61,7 +61,8 @@ pub(crate) fn observe(
     rebuild.requested = all.has(annotations::REBUILD);
     rebuild.confirmed_loss = all.load(annotations::CONFIRM_LOSS).cloned();
     rebuild.is_blank = live.first_pod.as_deref().is_some_and(refuses_volume);
-    rebuild.is_unused = is_unused(live.cluster, in_force);
+    rebuild.is_first_pod = live.is_first_pod;
+    rebuild.is_restored = all.has(annotations::RESTORED);
 
     let chosen = choose_backup(known.caches, live, settings, rebuild.requested);
     rebuild.backup = chosen.clone().unwrap_or_default();
@@ -127,18 +128,7 @@ fn choose_backup(
     }
 }
 
-/// A broker that checks logins itself has no canary, so its volume never counts as unused.
-fn is_unused(cluster: &RivvenCluster, in_force: &Revision) -> bool {
-    let (all, state) = (cluster.annotations(), recorded(cluster));
-    !canary::recorded(cluster).created
-        && !in_force.capabilities().auth
-        && in_force.spec.storage.rebuild.is_none()
-        && !all.has(annotations::RESTORED)
-        && !all.has(annotations::ADOPT_VOLUMES)
-        && state.rebuilt_at.is_none()
-}
-
-/// Adds the size of the volume, which neither the spec nor the StatefulSet has if it was expanded by hand or adopted.
+/// Adds the size of the volume, which the spec lacks if the volume was expanded by hand or adopted.
 pub(crate) fn with_size(
     mut rebuild: Rebuild,
     live: &LiveCluster<'_>,

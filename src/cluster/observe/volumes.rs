@@ -28,6 +28,7 @@ pub(crate) async fn with_volumes(
     observer: &Observer,
     owner: &LiveCluster<'_>,
     in_force: Option<&RivvenClusterSpec>,
+    creates_claim: bool,
     storage_bytes: u64,
     mut brokers: Vec<facts::Broker>,
     now: DateTime<Utc>,
@@ -35,7 +36,9 @@ pub(crate) async fn with_volumes(
     let spec = in_force.unwrap_or(&owner.cluster.spec);
     fit_to_replicas(&mut brokers, spec.replicas);
     add_rejections(&observer.memory, &mut brokers, storage_bytes);
-    if owner.has_finalizer() && in_force.is_some() && owner.deletion().is_none() {
+    // The operator's own attempt to create the claim fails if a foreign one has the name.
+    let is_tried = creates_claim && owner.is_first_attempt;
+    if owner.has_finalizer() && in_force.is_some() && owner.deletion().is_none() && !is_tried {
         find_claims(&observer.reader, owner, &mut brokers, spec.replicas).await?;
         find_mounted_claims(observer, owner, &mut brokers).await?;
     }
@@ -81,7 +84,7 @@ async fn find_claims(
     let started = owner
         .stateful_set
         .as_ref()
-        .filter(|_| owner.rebuild == fsm::rebuild::Stage::Off)
+        .filter(|_| owner.rebuild == fsm::rebuild::Stage::Off && !owner.creates_placeholders())
         .map_or(0, |set| set.replicas);
     let is_to_start = |broker: &&mut facts::Broker| {
         let has_started = broker.pod.as_ref().and_then(facts::Pod::has_started);

@@ -1,5 +1,6 @@
 //! Renders the desired Kubernetes objects of an accepted spec. Does no I/O.
 
+pub(crate) mod claim;
 mod input;
 mod objects;
 mod pod;

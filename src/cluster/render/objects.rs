@@ -26,6 +26,7 @@ use crate::api::{self, ExternalAccessSpec};
 use crate::k8s::metadata::{self, annotate, set_label};
 use crate::k8s::network::{self, namespace_peer, pod_peer, rule, service_port};
 use crate::k8s::pod_spec::{Template, non_empty, selector};
+use crate::k8s::sync_options;
 use crate::k8s::{secret, volume};
 use crate::names;
 
@@ -502,7 +503,7 @@ fn is_operator(peer: &Value) -> bool {
 fn stateful_set(pod: Template, input: &Input<'_>) -> StatefulSet {
     let mut metadata = metadata(input, &names::stateful_set(input.name));
     set_label(&mut metadata, names::CLUSTER_UID, input.uid);
-    let claim = PersistentVolumeClaim {
+    let mut claim = PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some("data".into()),
             labels: metadata.labels.clone(),
@@ -517,6 +518,7 @@ fn stateful_set(pod: Template, input: &Input<'_>) -> StatefulSet {
         }),
         status: None,
     };
+    sync_options::protect(&mut claim.metadata);
     StatefulSet {
         metadata,
         spec: Some(StatefulSetSpec {

@@ -1,15 +1,13 @@
-//! Renders the first broker's volume claim and the Job that restores a backup to it.
+//! Renders the Job that restores a backup to the first broker's volume.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::json;
 
 use super::input::Input;
-use super::pod;
+use super::{claim, pod};
 use crate::annotations::{self, Annotations};
 use crate::api::backup::RestoreFrom;
-use crate::api::quantity::bytes;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod_spec::{adopt_runtime, push};
 use crate::k8s::{jobs, metadata, stateful_set};
@@ -20,32 +18,15 @@ use crate::shared::archive_job::{self, RESULT, Run};
 const TTL_SECONDS: i32 = 7 * 24 * 3600;
 
 /// Hashes the backup and the claim spec of the desired StatefulSet. A change needs a new volume.
-pub(crate) fn fingerprint(from: &RestoreFrom, set: &StatefulSet) -> String {
-    let claim = stateful_set::claim_spec(set);
+///
+/// Only the hash of a rebuild has the placeholder's volume name. That is how the claims of earlier releases were
+/// hashed, whose restore would otherwise start again at an upgrade.
+pub(crate) fn fingerprint(purpose: Purpose<'_>, from: &RestoreFrom, set: &StatefulSet) -> String {
+    let claim = match purpose {
+        Purpose::NewCluster => claim::real_spec(set),
+        Purpose::Rebuild { .. } => stateful_set::claim_spec(set).cloned(),
+    };
     metadata::hash(&[json!([from, claim]).to_string().as_bytes()])
-}
-
-/// Renders the claim as the StatefulSet would. It has no owner, so records outlive their cluster.
-/// If the volumes have grown beyond the spec, the claim records their `size`.
-pub(crate) fn volume(
-    input: &Input<'_>,
-    set: &StatefulSet,
-    purpose: &str,
-    size: u64,
-) -> PersistentVolumeClaim {
-    let mut claim = stateful_set::claim(set).cloned().unwrap_or_default();
-    claim.metadata.name = Some(names::claim(input.name, 0));
-    claim.metadata.namespace = Some(input.namespace.to_owned());
-    claim.metadata.store(annotations::RESTORING, purpose);
-    claim.status = None;
-    if let Some(spec) = &mut claim.spec {
-        // It would make the claim a placeholder.
-        spec.volume_name = None;
-    }
-    if bytes(&input.spec.storage.size) < Some(size) {
-        claim.metadata.store(annotations::GROWS_TO, &size);
-    }
-    claim
 }
 
 #[derive(Clone, Copy)]
@@ -80,7 +61,7 @@ pub(crate) fn job(
     let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
     metadata.store(
         annotations::SOURCE,
-        &metadata::hash(&[fingerprint(from, set).as_bytes(), claim.as_bytes()]),
+        &metadata::hash(&[fingerprint(purpose, from, set).as_bytes(), claim.as_bytes()]),
     );
 
     let broker = stateful_set::pod_spec(set).cloned().unwrap_or_default();

@@ -91,7 +91,8 @@ pub(crate) fn render(
         return DesiredObjects::default();
     };
     let input = pods.input(revision);
-    let carry_over = carry_over(live, storage_bytes);
+    let is_single = !input.capabilities.clustering;
+    let carry_over = carry_over(live, is_single, storage_bytes);
     let mut pod = pods.template(revision);
     if carry_over.is_none()
         && let Some(at) = restarted_by_kubectl(pods)
@@ -285,11 +286,11 @@ fn operator_namespace(known: Known<'_>, cluster: ObjectKey<'_>) -> Option<Arc<st
 
 /// Returns the fields that a replacement StatefulSet inherits. They are recorded on the ConfigMap
 /// before the old one is deleted, because the operator may restart in between.
-fn carry_over(live: &LiveCluster<'_>, storage_bytes: u64) -> Option<Value> {
+fn carry_over(live: &LiveCluster<'_>, is_single: bool, storage_bytes: u64) -> Option<Value> {
     match (live.own_set(), &live.stateful_set) {
         (Some(own), Some(set)) if !set.deleting => {
-            let is_replaced = set.claim_bytes != storage_bytes
-                || live.creates_placeholders() != (live.rebuild != Stage::Off);
+            let is_outdated = set.claim_bytes != storage_bytes || live.creates_placeholders();
+            let is_replaced = live.has_unprotected_volume(is_single) || (!is_single && is_outdated);
             is_replaced.then(|| merge::carry_over(&json!(own)))
         }
         _ => live.own_map()?.metadata.load(annotations::REPLACED),
@@ -306,7 +307,7 @@ fn adjust(set: &mut StatefulSet, revision: &Revision, pods: &BrokerPods<'_>, sto
         if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
             claim.resources = Some(volume::storage(facts::quantity(storage_bytes)));
         }
-        if live.rebuild != Stage::Off {
+        if !revision.capabilities().clustering {
             claim.volume_name = Some(NO_VOLUME.to_owned());
         }
     }

@@ -20,6 +20,7 @@ mod storage;
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rivven_fsm::cluster::plan::storage::Mounts;
 use rivven_fsm::cluster::{self as fsm, Object};
 use rivven_fsm::facts;
@@ -57,8 +58,8 @@ pub(crate) struct ClusterView {
     pub live: BTreeMap<Object, Value>,
     /// The member and the address of each desired or existing broker, by ordinal.
     pub members: Vec<(Member, BrokerAddress)>,
-    /// The desired volume claim to restore a backup to.
-    pub volume: Option<Value>,
+    /// The claim to create for a single broker, while no StatefulSet exists.
+    pub volume: Option<Box<PersistentVolumeClaim>>,
     /// What a completed rebuild could not restore.
     pub lost: Option<String>,
     /// The token of the brokers' admin API.
@@ -126,6 +127,7 @@ pub(crate) async fn observe(
     rebuild.refused_replacement = Box::pin(checks::replacement::refused_replacement(
         &observer.reader,
         &live,
+        &rebuild,
         set,
     ))
     .await;
@@ -140,6 +142,7 @@ pub(crate) async fn observe(
         observer,
         &live,
         in_force,
+        rebuild.is_for_single_broker(),
         storage_bytes,
         reports.brokers.clone(),
         now,

@@ -7,12 +7,14 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::{GuardedDisk, Provisioning, Storage};
 use rivven_fsm::facts::{Broker, Claim};
 
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::cluster::observe::basis::Basis;
 use crate::cluster::observe::cluster::{is_storage_edited, own_claims};
 use crate::cluster::observe::expansions::{self, event_sources};
 use crate::cluster::observe::protection::Protection;
 use crate::cluster::observe::volumes::without_resizer;
+use crate::cluster::render;
 use crate::k8s::explain::{self, events_poll_interval, explain_claim};
 use crate::k8s::{kubelets, pod, stateful_set};
 
@@ -42,12 +44,16 @@ pub(super) async fn observe(
 /// Compares the claim template and the claims with the spec in force.
 async fn provisioning(basis: &Basis<'_>, spec: &RivvenClusterSpec) -> Provisioning {
     let (caches, live) = (&basis.observer.caches, basis.live);
+    let claims = own_claims(caches, live.key);
     Provisioning {
         has_other_class: live.own_set().is_some_and(|set| {
             stateful_set::storage_class(set).unwrap_or_default() != spec.storage.storage_class_name
         }),
         is_edited: live.may_correct_storage && is_storage_edited(&live.running().spec, spec),
-        unprovisioned: own_claims(caches, live.key)
+        has_requested_claim: claims.iter().any(|it| {
+            it.annotations().load(annotations::SOURCE) == Some(&render::claim::fingerprint(spec))
+        }),
+        unprovisioned: claims
             .iter()
             .filter(|it| pod::is_unprovisioned(it))
             .filter_map(|it| Some((it.name_any(), it.resource_version()?)))

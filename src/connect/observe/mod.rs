@@ -92,6 +92,7 @@ pub(super) async fn observe(ctx: &Context, connect: &RivvenConnect, meta: Meta) 
         newest_broker: newest_broker(caches, in_force.target()),
         last_errors: last_errors.collect(),
         has_unrecorded_packs: packs::missing_record(caches, in_force).is_some(),
+        may_read_slot: !chosen.reports.slots.is_empty(),
         warnings: warnings::observe(observer, connect, &chosen),
         edit: choice.into_edit(chosen.validation.job),
         spec: chosen.observed,

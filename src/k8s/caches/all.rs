@@ -81,6 +81,8 @@ impl Caches {
             "PodDisruptionBudget" => &self.budgets,
             "NetworkPolicy" => &self.policies,
             "Ingress" => &self.ingresses,
+            "Pod" => &self.pods,
+            "PersistentVolumeClaim" => &self.claims,
             _ => return None,
         })
     }

@@ -88,6 +88,11 @@ where
                 return live.clone();
             }
         }
+        self.last_seen(namespace, name)
+    }
+
+    /// Returns an object as its watch has last reported it. A live read does not confirm the answer.
+    pub(crate) fn last_seen(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         self.in_namespace(namespace)
             .find_map(|objects| match objects {
                 Objects::Parsed(store) => get(store, namespace, name),

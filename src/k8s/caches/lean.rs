@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use rivven_fsm::Kind;
 
 use crate::k8s::pod::{APPLICATION, PROVISIONER, RESTARTED, REVISION, SELECTED_NODE, has_stopped};
+use crate::k8s::sync_options;
 use crate::names;
 
 /// The labels that the operator reads.
@@ -205,13 +206,14 @@ pub(crate) fn outline(meta: &ObjectMeta) -> ObjectMeta {
     }
 }
 
-/// Returns the [`outline`] with the operator's annotations and those of Kubernetes that it reads.
+/// Returns the [`outline`] with the operator's annotations and those of others that it reads.
 fn with_annotations(meta: &ObjectMeta) -> ObjectMeta {
     let kept = meta.annotations.iter().flatten();
     let kept = kept.filter(|(key, _)| {
         key.starts_with(names::PREFIX)
             || *key == RESTARTED
             || *key == SELECTED_NODE
+            || *key == sync_options::KEY
             || PROVISIONER.contains(&key.as_str())
     });
     ObjectMeta {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::progress::Scope;
 use crate::k8s::changes::{Name, name_of};
 use crate::k8s::error::ObserveError;
+use crate::k8s::read_once;
 
 const PAGE_SIZE: u32 = 200;
 /// A list of more objects than this is shared.
@@ -95,7 +96,8 @@ impl Source<'_> {
     ) -> Result<Objects, ObserveError> {
         let mut objects = Objects::new();
         for (namespace, name) in names {
-            let found = self.text(&namespace, &name).await;
+            let key = [self.resource.kind.as_str(), &namespace, &name];
+            let found = read_once::answer(key, self.text(&namespace, &name)).await;
             let found = found.map_err(ObserveError::reading(
                 &self.resource.kind,
                 &namespace,

@@ -85,16 +85,25 @@ impl<'a> LiveRead<'a> {
     /// is confirmed.
     pub(crate) async fn fetch(&self) -> Result<bool, Unconfirmed> {
         self.ask_for_indexed_topics();
-        let mut reads = Vec::new();
+        let subject = (
+            self.subject.namespace.to_owned(),
+            self.subject.name.to_owned(),
+        );
+        let (mut reads, mut last_reads) = (Vec::new(), Vec::new());
         for kind in &self.kinds {
             let queries = self.requests(&**kind);
-            if !queries.is_empty() {
+            // The object itself comes last, so that a pause is seen together with what was done after it.
+            if queries.names.contains(&subject) {
+                last_reads.push(self.fetch_kind(&**kind, queries));
+            } else if !queries.is_empty() {
                 reads.push(self.fetch_kind(&**kind, queries));
             }
         }
-        let has_read = !reads.is_empty();
+        let has_read = !reads.is_empty() || !last_reads.is_empty();
         // All reads finish, because others may wait for a shared list.
-        let outcome: Result<(), _> = join_all(reads).await.into_iter().collect();
+        let mut outcomes = join_all(reads).await;
+        outcomes.extend(join_all(last_reads).await);
+        let outcome: Result<(), _> = outcomes.into_iter().collect();
         if let Err(Unconfirmed::Deferred(_)) = outcome {
             self.lists
                 .defer(self.subject.uid, self.purpose, self.ticket);

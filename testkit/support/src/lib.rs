@@ -7,6 +7,7 @@
 )]
 
 pub mod bounds;
+pub mod budgets;
 pub mod certificates;
 pub mod commits;
 pub mod depth;

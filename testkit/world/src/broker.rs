@@ -185,13 +185,18 @@ impl Fleet {
     pub fn access(&self) -> Access {
         let fleet = self.clone();
         Access::Piped(Arc::new(move |address, port| {
-            let plain = fleet.reach(address, port);
-            if address.tls.is_some() {
-                fleet.0.proxy.tls.serve(&fleet.0.sim, plain)
-            } else {
-                plain
-            }
+            fleet.connect(address, port, address.tls.is_some())
         }))
+    }
+
+    /// Opens a connection to a port of a pod.
+    pub fn connect(&self, address: &BrokerAddress, port: u16, has_tls: bool) -> DuplexStream {
+        let plain = self.reach(address, port);
+        if !has_tls {
+            return plain;
+        }
+        let pod = self.0.pod(address);
+        self.0.proxy.tls.serve(&self.0.sim, pod.as_deref(), plain)
     }
 
     /// Delays each response of the brokers in a namespace.

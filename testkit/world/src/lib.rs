@@ -136,6 +136,8 @@ pub struct World<B: Served = Fleet> {
     pub node_recovery: bool,
     /// How long the operator keeps the checkpoints of sources, if not for its default.
     pub checkpoint_period: Option<Duration>,
+    /// The operator starts again when its session ends.
+    pub is_restarted: bool,
     watchdog: Option<JoinHandle<()>>,
 }
 
@@ -168,6 +170,7 @@ impl<B: Served> World<B> {
             image: "operator:test",
             node_recovery: false,
             checkpoint_period: None,
+            is_restarted: true,
             watchdog: None,
         }
     }
@@ -240,12 +243,15 @@ impl<B: Served> World<B> {
             node_recovery: self.node_recovery,
             checkpoint_period: self.checkpoint_period,
         };
-        let sim = self.sim.clone();
+        let (sim, is_restarted) = (self.sim.clone(), self.is_restarted);
         self.watchdog = Some(tokio::spawn(async move {
             loop {
                 tokio::select! {
                     () = operator.run(&session) => panic!("the controllers ended"),
                     () = session.ended() => {}
+                }
+                if !is_restarted {
+                    return;
                 }
                 session = sim.session(OPERATOR);
             }

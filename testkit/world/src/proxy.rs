@@ -25,13 +25,13 @@ struct Mounted {
     policy: Arc<Policy>,
 }
 
-/// The proxy of the cluster `x`. It also checks the logins of the other clusters in that namespace.
+/// The proxy of the cluster `x`. It also serves TLS and checks logins for all other clusters.
 #[derive(Default)]
 pub struct Proxy {
     /// The directions in which a quota delays each login.
     pub limited_logins: Mutex<serde_json::Map<String, Value>>,
-    /// By the name of the cluster.
-    mounted: Mutex<BTreeMap<String, Mounted>>,
+    /// By the namespace and name of the cluster.
+    mounted: Mutex<BTreeMap<(String, String), Mounted>>,
     /// While this is set, the kubelet refreshes nothing.
     pub is_frozen: Mutex<bool>,
     /// It stands for the proxy of an earlier release, which knows no audit of rules and takes no list of topics.
@@ -60,6 +60,7 @@ pub struct Disk {
 /// The login of one connection.
 #[derive(Default)]
 pub struct Login {
+    namespace: String,
     cluster: String,
     name: String,
     exchanged: String,
@@ -70,17 +71,20 @@ impl Login {
     /// Begins a connection to the proxy in this pod, if that checks logins.
     pub fn to(pod: &Value) -> Option<Self> {
         pod["metadata"]["annotations"].get("rivven.io/logins")?;
+        let (namespace, cluster) = cluster_of(pod);
         Some(Self {
-            cluster: cluster_of(pod).to_owned(),
+            namespace: namespace.to_owned(),
+            cluster: cluster.to_owned(),
             ..Self::default()
         })
     }
 }
 
-fn cluster_of(pod: &Value) -> &str {
-    pod["metadata"]["labels"]["rivven.io/cluster"]
-        .as_str()
-        .unwrap_or("x")
+/// Returns the namespace and name of a pod's cluster.
+fn cluster_of(pod: &Value) -> (&str, &str) {
+    let metadata = &pod["metadata"];
+    let name = metadata["labels"]["rivven.io/cluster"].as_str();
+    (metadata["namespace"].as_str().unwrap(), name.unwrap_or("x"))
 }
 
 pub fn decoded(base64: &Value) -> Option<Vec<u8>> {
@@ -95,24 +99,29 @@ fn encoded(bytes: &[u8]) -> String {
 impl Proxy {
     /// Returns the policy in force and its hash, if the broker's pod has a proxy that checks logins.
     pub fn policy(&self, sim: &Sim) -> Option<(Arc<Policy>, String)> {
-        self.policy_of(sim, "x")
+        self.policy_of(sim, ("default", "x"))
     }
 
-    fn policy_of(&self, sim: &Sim, cluster: &str) -> Option<(Arc<Policy>, String)> {
-        let metadata = &sim.shared("pods", "default", &format!("rivven-{cluster}-0"))?["metadata"];
+    fn policy_of(
+        &self,
+        sim: &Sim,
+        (namespace, cluster): (&str, &str),
+    ) -> Option<(Arc<Policy>, String)> {
+        let metadata = &sim.shared("pods", namespace, &format!("rivven-{cluster}-0"))?["metadata"];
         metadata["annotations"].get("rivven.io/logins")?;
         let pod = json!([metadata["uid"], metadata["annotations"]]);
         let mut mounted = self.mounted.lock().unwrap();
         let is_due = |it: &Mounted| it.pod != pod || it.at.elapsed() >= KUBELET_SYNC;
-        if mounted.get(cluster).is_none_or(is_due)
+        let key = (namespace.to_owned(), cluster.to_owned());
+        if mounted.get(&key).is_none_or(is_due)
             && !*self.is_frozen.lock().unwrap()
-            && let Some(secret) = sim.get("secrets", "default", &format!("rivven-{cluster}-access"))
+            && let Some(secret) = sim.get("secrets", namespace, &format!("rivven-{cluster}-access"))
             && let Some(file) = decoded(&secret["data"]["access.json"])
             && let Ok(policy) = serde_json::from_slice(&file)
         {
             let (at, hash, policy) = (Instant::now(), hash(&file), Arc::new(policy));
             mounted.insert(
-                cluster.to_owned(),
+                key.clone(),
                 Mounted {
                     pod,
                     at,
@@ -121,7 +130,7 @@ impl Proxy {
                 },
             );
         }
-        let mounted = mounted.get(cluster);
+        let mounted = mounted.get(&key);
         Some(
             mounted
                 .map(|it| (it.policy.clone(), it.hash.clone()))
@@ -170,7 +179,7 @@ impl Proxy {
 
     /// Returns the answer of `/proxy/status`.
     pub fn status(&self, sim: &Sim, pod: &Value) -> Option<String> {
-        let mut status = self.tls.status(sim);
+        let mut status = self.tls.status(sim, pod);
         if let Some((policy, hash)) = self.policy_of(sim, cluster_of(pod)) {
             let status = status.get_or_insert_with(|| json!({ "files": "" }));
             let is_current = !*self.is_old.lock().unwrap();
@@ -197,7 +206,7 @@ impl Proxy {
 
     /// Returns the response to a request that does not reach the broker.
     pub fn intercept(&self, sim: &Sim, login: &mut Login, request: &Request) -> Option<Response> {
-        let (policy, _) = self.policy_of(sim, &login.cluster)?;
+        let (policy, _) = self.policy_of(sim, (&login.namespace, &login.cluster))?;
         let passwords = |name: &str| policy.users.get(name).map_or(&[][..], |it| &it.passwords);
         Some(match request {
             Request::ScramClientFirst { message } => {

@@ -11,11 +11,11 @@ use rivven_sim::{Behaviour, Fault};
 use serde_json::{Value, json};
 
 use crate::level::cases;
-use crate::one_broker::{lose_volume, message};
+use crate::one_broker::lose_volume;
 use crate::support::broker::Disk;
 use crate::support::{
-    CLUSTERS, SETS, World, assert_message, assert_phase, change, cluster, condition, items, pods,
-    status, text,
+    CLUSTERS, World, assert_message, assert_phase, change, cluster, condition, items, pods, status,
+    text,
 };
 
 const POD: &str = "rivven-x-0";
@@ -238,22 +238,6 @@ async fn a_kill_a_restart_and_a_deleted_canary_are_no_step_back_in_time() {
         site.until_serving("AsWanted").await;
     }
     assert_eq!(site.world.warnings("RecordsLost"), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_claim_that_no_broker_has_used_is_replaced_without_a_confirmation() {
-    let world: World = World::started();
-    world.behave(|_| Some(Behaviour::Creating));
-    world.apply(cluster(&json!({ "replicas": 1 })));
-    world.pass(30).await;
-    let template = &world.get(SETS, "rivven-x")["spec"]["volumeClaimTemplates"][0];
-    assert_eq!(template["spec"]["volumeName"], "rivven-awaiting-rebuild");
-    lose_volume(&world, 0);
-    world.pass(5).await;
-    world.behave(|_| Some(Behaviour::Ok));
-    world.pass(60).await;
-    assert_phase(&status(&world), "Ready", "AsWanted");
-    assert_eq!(world.warnings("VolumeLost"), 0, "{}", message(&world));
 }
 
 #[tokio::test(start_paused = true)]

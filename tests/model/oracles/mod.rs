@@ -8,6 +8,7 @@ mod deletion_order;
 mod edits;
 mod every_write;
 mod faulty_answers;
+mod first_volume;
 mod lost_events;
 mod lost_volumes;
 mod misoperation;

@@ -222,7 +222,7 @@ fn the_readme_quotes_the_measured_figures_and_a_real_guard() {
     let measured = &FILES["docs/reference/performance.md"];
     let (_, figures) = readme.split_once("## Figures").unwrap();
     for (title, column) in [
-        ("| Requests |", 2),
+        ("| the smallest cluster |", 3),
         ("| **Ratio within a pair** |", 2),
         ("| Peak resident memory, MiB |", 5),
     ] {

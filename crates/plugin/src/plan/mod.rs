@@ -430,7 +430,7 @@ fn in_words(step: &Step) -> Option<String> {
     Some(match step {
         Step::Apply(object) => format!("update {}", named(*object)),
         Step::DeleteObject { object, .. } => format!("remove {}", named(*object)),
-        Step::CreateVolume => "write the backup to the volume of broker 0".to_owned(),
+        Step::CreateVolume => "create the volume claim of broker 0".to_owned(),
         Step::AdoptVolume { claim, .. } => format!("adopt volume claim {}", plain(claim)),
         Step::Bootstrap { .. } => "form the cluster".to_owned(),
         Step::ElectLeaders { .. } => "move partition leadership".to_owned(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::observation::rebuild::Stage;
 use crate::cluster::observation::{Object, Observation, Partition, Partitions, PodResize, Restore};
+use crate::cluster::plan::protection;
 use crate::cluster::step::Step;
 use crate::facts::{Answer, Broker, Claim, Membership, Presence, Resize, StatefulSet, Usage};
 
@@ -49,11 +50,9 @@ pub fn apply(observed: &mut Observation, step: &Step) {
                     .insert(*ordinal, PodResize::InProgress),
             );
         }
-        Step::RecordRebuild(stage) => {
-            observed.recovery.rebuild.stage = *stage;
-            observed.recovery.rebuild.requested &= stage.lacks_volume();
-            observed.recovery.rebuild.recorded_bytes = observed.recovery.rebuild.volume_bytes();
-            observed.recovery.rebuild.unrecorded_bytes = None;
+        Step::RecordRebuild(stage) => record_stage(observed, *stage),
+        Step::RecordCanary(state) if protection::begins_with_canary(observed, state) => {
+            record_stage(observed, Stage::Protected);
         }
         Step::StartEmpty => {
             let rebuild = &mut observed.recovery.rebuild;
@@ -147,6 +146,14 @@ pub fn members(observed: &Observation) -> (BTreeSet<u32>, BTreeSet<u32>) {
     reported.unwrap_or_default()
 }
 
+fn record_stage(observed: &mut Observation, stage: Stage) {
+    let rebuild = &mut observed.recovery.rebuild;
+    rebuild.stage = stage;
+    rebuild.requested &= stage.lacks_volume();
+    rebuild.recorded_bytes = rebuild.volume_bytes();
+    rebuild.unrecorded_bytes = None;
+}
+
 fn expand(observed: &mut Observation, claim: &str, bytes: u64) {
     let now = observed.meta.now;
     let is_online = observed.objects.is_scaled_up();
@@ -167,7 +174,7 @@ fn apply_stateful_set(observed: &mut Observation) {
     if observed.objects.stateful_set.is_none() {
         observed.storage.provisioning.has_other_class = false;
         observed.recovery.rebuild.creates_placeholders =
-            observed.recovery.rebuild.stage != Stage::Off;
+            observed.recovery.rebuild.is_for_single_broker();
     }
     let running = observed
         .brokers
@@ -186,6 +193,7 @@ fn apply_stateful_set(observed: &mut Observation) {
             last_good: false,
             outdated: None,
             deleting: false,
+            foreign_finalizers: Vec::new(),
         });
     if !std::mem::replace(&mut observed.rollout.same_template, true) {
         (set.update_revision, set.outdated) = (None, None);
@@ -195,11 +203,16 @@ fn apply_stateful_set(observed: &mut Observation) {
 fn create_volume(observed: &mut Observation) {
     let claim = new_claim(0, observed.spec.storage_bytes);
     edit(broker(observed, 0), |broker| broker.claim = Some(claim));
-    observed.recovery.restore = Some(Restore::Writing {
-        done: None,
-        failed: None,
-        running: None,
-    });
+    match &mut observed.recovery.restore {
+        Some(restore) => {
+            *restore = Restore::Writing {
+                done: None,
+                failed: None,
+                running: None,
+            };
+        }
+        None => observed.storage.provisioning.has_requested_claim = true,
+    }
 }
 
 pub(super) fn new_claim(ordinal: u32, bytes: u64) -> Claim {

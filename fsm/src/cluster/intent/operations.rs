@@ -5,7 +5,9 @@ use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::observation::Observation;
 use crate::cluster::observation::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::plan::rollout::{Priority, plan_restart};
-use crate::cluster::plan::{Plan, PlanContext, lost_node, objects, rebuild, resize, storage};
+use crate::cluster::plan::{
+    Plan, PlanContext, lost_node, objects, protection, rebuild, resize, storage,
+};
 use crate::cluster::report::conditions;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
@@ -18,10 +20,11 @@ use crate::status::{Finding, Reason};
 type Operation = fn(&PlanContext<'_>, &Intent<Step>) -> Option<Intent<Step>>;
 
 /// The operations in order of precedence. The first that returns an intent decides. If none does, the spec does.
-const OPERATIONS: [Operation; 8] = [
+const OPERATIONS: [Operation; 9] = [
     forbid_operations,
     stop,
     correct_storage,
+    replace_first_claim,
     rebuild,
     pause,
     apply_without_restart,
@@ -86,6 +89,9 @@ fn stop(context: &PlanContext<'_>, _: &Intent<Step>) -> Option<Intent<Step>> {
             _ => Vec::new(),
         },
     };
+    let may_record = observed.finalizer && !observed.spec.paused;
+    let record = protection::before_stop(observed).filter(|_| may_record);
+    let steps: Vec<Step> = record.into_iter().chain(steps).collect();
     let state = if has_pods { "stopping" } else { "stopped" };
     let cause = Finding::new(
         Reason::Stopped,
@@ -109,6 +115,15 @@ fn correct_storage(context: &PlanContext<'_>, _: &Intent<Step>) -> Option<Intent
     )
 }
 
+fn replace_first_claim(context: &PlanContext<'_>, _: &Intent<Step>) -> Option<Intent<Step>> {
+    let observed = context.observed;
+    if !observed.finalizer || observed.spec.paused || !rebuild::lacks_first_claim(observed) {
+        return None;
+    }
+    let phase = Phase::waiting(observed.meta.last_phase);
+    from_plan(observed, phase, rebuild::start_anew(observed))
+}
+
 fn rebuild(context: &PlanContext<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
     let observed = context.observed;
     let rebuild = &observed.recovery.rebuild;
@@ -130,35 +145,31 @@ fn rebuild(context: &PlanContext<'_>, by_spec: &Intent<Step>) -> Option<Intent<S
         plan => plan,
     };
     let rebuilding = from_plan(observed, Phase::Degraded, plan);
-    let step = rebuild::protect(observed).filter(|_| !observed.spec.paused);
-    // Otherwise a new cluster would be Ready while its first StatefulSet is deleted, and then Upgrading.
-    let is_first_set_deleted = observed.meta.last_phase == Some(Phase::Provisioning)
-        && observed
-            .objects
-            .stateful_set
-            .as_ref()
-            .is_some_and(|it| it.deleting);
-    if step.is_none() && !is_first_set_deleted {
+    let Some(step) = protection::step(observed).filter(|_| !observed.spec.paused) else {
         return rebuilding;
-    }
-    let intent = match rebuilding {
-        Some(rebuilding) => rebuilding,
-        None if by_spec.reason() == Reason::AsWanted => Intent {
-            // A change does not pass through Ready before its last step.
-            phase: observed
-                .meta
-                .last_phase
-                .filter(|it| it.is_change())
-                .unwrap_or(by_spec.phase),
-            cause: Finding::new(
-                Reason::Applying,
-                "protecting the broker against the loss of its volume",
-            ),
-            ..by_spec.clone()
-        },
-        None => by_spec.clone(),
     };
-    Some(intent.postponed().with_steps(step).progressing(true))
+    let intent = match (rebuilding, &step) {
+        (Some(rebuilding), _) => rebuilding.progressing(true),
+        (None, Step::OrphanStatefulSet { .. }) => replacing(observed, by_spec).progressing(true),
+        (None, _) => by_spec.clone(),
+    };
+    Some(intent.postponed().with_steps([step]))
+}
+
+fn replacing(observed: &Observation, by_spec: &Intent<Step>) -> Intent<Step> {
+    if by_spec.reason() != Reason::AsWanted {
+        return by_spec.clone();
+    }
+    // A change does not pass through Ready before its last step.
+    let change = observed.meta.last_phase.filter(|it| it.is_change());
+    Intent {
+        phase: change.unwrap_or(by_spec.phase),
+        cause: Finding::new(
+            Reason::Applying,
+            "the StatefulSet is replaced without a restart, because its claim template is immutable",
+        ),
+        ..by_spec.clone()
+    }
 }
 
 /// The operations before this one report their state during a pause too, but return no step.
@@ -178,7 +189,7 @@ fn ready_while_paused(context: &PlanContext<'_>, by_spec: &Intent<Step>) -> Opti
     let mut running = with_objects_applied(observed);
     running.spec.replicas = set.replicas;
     running.spec.rebalance = false;
-    running.spec.storage_bytes = set.claim_bytes;
+    running.spec.storage_bytes = observed.last_volume_bytes(set);
     running.spec.auto_expand = None;
     running.spec.windows.clear();
     for pod in running

@@ -7,7 +7,7 @@ use super::availability::Availability;
 use super::parts::Plans;
 use super::phases::{self, Situation};
 use crate::cluster::deleted_claims::{records_at_risk, would_lose_records};
-use crate::cluster::observation::Observation;
+use crate::cluster::observation::{Object, Observation};
 use crate::cluster::plan::{Plan, PlanContext, deletion, objects, restore, rollout, storage};
 use crate::cluster::report::conditions;
 use crate::cluster::retry;
@@ -113,7 +113,7 @@ fn apply(context: &PlanContext<'_>, steps: Vec<Step>, because: Cause) -> Intent<
         let cause = Cause::new(Reason::ReplacingStatefulSet, message);
         return intent_for(observed, phase_of_replacement(observed), cause, steps);
     }
-    if !may_act && observed.objects.stateful_set.is_none() {
+    if !may_act && observed.objects.stateful_set.is_none() && !is_first_start(observed, &steps) {
         // The operator reads Pending with the reason Applying as proof that it has created no object yet.
         let awaited = objects::awaited_certificate(observed).filter(|_| observed.finalizer);
         return intent_for(
@@ -126,6 +126,13 @@ fn apply(context: &PlanContext<'_>, steps: Vec<Step>, because: Cause) -> Intent<
     brokers(context, Some(because), may_act)
         .with_steps(steps)
         .progressing(true)
+}
+
+/// A first start has the status of a starting broker from the beginning, so that it needs no second write.
+fn is_first_start(observed: &Observation, steps: &[Step]) -> bool {
+    observed.meta.last_phase == Some(Phase::Pending)
+        && steps.contains(&Step::CreateVolume)
+        && steps.contains(&Step::Apply(Object::StatefulSet))
 }
 
 /// An expansion has recorded Scaling before it replaces the StatefulSet. Any other replacement changes no size.

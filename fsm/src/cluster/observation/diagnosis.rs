@@ -32,10 +32,7 @@ pub fn diagnose(broker: &Broker, now: DateTime<Utc>) -> Health {
         return Health::Faulty(Reason::BrokerNotBack, overdue(name, pod));
     }
     if !pod.ready {
-        return Health::Starting(
-            Reason::BrokersStarting,
-            format!("broker {name} is starting"),
-        );
+        return starting(name);
     }
     diagnose_answer(name, &broker.answer)
 }
@@ -58,13 +55,21 @@ pub fn ready_brokers(observed: &Observation, now: DateTime<Utc>) -> usize {
         .count()
 }
 
+/// All stages of a start without a fault have one message, because each new message is a write.
+fn starting(name: u32) -> Health {
+    Health::Starting(
+        Reason::BrokersStarting,
+        format!("broker {name} is starting"),
+    )
+}
+
 fn diagnose_missing(name: u32, missing: &MissingPod) -> Health {
-    let message = format!("broker {name} has no pod yet");
     match missing {
-        MissingPod::Expected => Health::Starting(Reason::BrokersStarting, message),
-        MissingPod::Delayed { why } => {
-            Health::Starting(Reason::BrokersStarting, format!("{message}: {why}"))
-        }
+        MissingPod::Expected => starting(name),
+        MissingPod::Delayed { why } => Health::Starting(
+            Reason::BrokersStarting,
+            format!("broker {name} has no pod yet: {why}"),
+        ),
         MissingPod::Refused { why } => Health::Faulty(
             Reason::PodRefused,
             format!("broker {name}: its pod cannot be created: {why}"),

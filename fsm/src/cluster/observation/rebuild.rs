@@ -27,10 +27,10 @@ pub enum Mode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "stage")]
 pub enum Stage {
+    /// No broker is known to have used a volume.
     #[default]
     Off,
-    /// The cluster has had a volume, so its StatefulSet may create only placeholder claims, which never
-    /// bind.
+    /// The cluster has had a volume, so no empty one replaces it until a person confirms the loss.
     Protected,
     /// The claim is gone, its volume is blank, or the only node that reaches its volume is dead.
     Lost { since: DateTime<Utc> },
@@ -70,15 +70,22 @@ pub struct Rebuild {
     pub unrecorded_bytes: Option<u64>,
     /// The pod starts no broker, because its volume is blank.
     pub is_blank: bool,
-    /// No broker has served from the volume, and nothing was restored to it or adopted with it.
-    pub is_unused: bool,
+    /// No pod has used the volume before the present one.
+    pub is_first_pod: bool,
+    /// The volume got its records from a backup or a recovery.
+    pub is_restored: bool,
     /// The id of the loss after which a person has allowed an empty broker.
     pub confirmed_loss: Option<String>,
-    /// Why Kubernetes refuses the StatefulSet that creates placeholders.
+    /// Why the live StatefulSet cannot be replaced by one that creates placeholders.
     pub refused_replacement: Option<String>,
 }
 
 impl Rebuild {
+    /// Whether the operator creates the claim, so that the StatefulSet needs to create only placeholders.
+    pub const fn is_for_single_broker(&self) -> bool {
+        self.mode.is_some()
+    }
+
     /// The last known size of the volume.
     pub fn volume_bytes(&self) -> Option<u64> {
         self.unrecorded_bytes.or(self.recorded_bytes)

@@ -117,6 +117,8 @@ pub struct Provisioning {
     pub has_other_class: bool,
     /// The class or the size was edited after the StatefulSet was last written.
     pub is_edited: bool,
+    /// The operator has created the claim of broker 0 for the class and the size in force.
+    pub has_requested_claim: bool,
     /// The `resourceVersion` of each claim of this cluster that has no volume and is not about to get one,
     /// by name.
     pub unprovisioned: BTreeMap<String, String>,

@@ -12,7 +12,7 @@ use super::security::Security;
 use super::sidecars::Sidecars;
 use super::spec::{ReclaimPolicy, Spec};
 use super::storage::Storage;
-use crate::facts::{Broker, Claim, Pod};
+use crate::facts::{Broker, Claim, Pod, StatefulSet};
 use crate::phase::Phase;
 use crate::reconcile::Meta;
 use crate::status::{Cause, Reason};
@@ -108,6 +108,12 @@ impl Observation {
         self.brokers
             .iter()
             .filter_map(|broker| broker.claim.as_ref())
+    }
+
+    /// The size that the volumes last had. A single broker's claim template keeps the size of its first volume.
+    pub(crate) fn last_volume_bytes(&self, set: &StatefulSet) -> u64 {
+        let recorded = self.recovery.rebuild.recorded_bytes;
+        recorded.unwrap_or(set.claim_bytes)
     }
 
     /// The partitions, if the brokers report them.

@@ -1,6 +1,6 @@
 //! Gives up a volume that only a dead node could reach, so that [`super::rebuild`] replaces it.
 //!
-//! Until the claim is deleted, a node that returns cancels this: `rebuild::protect` then finds a volume.
+//! Until the claim is deleted, a node that returns cancels this: [`super::protection`] then finds a volume.
 
 use super::answer::Plan;
 use super::rebuild::{may_run, remove_claim, start};

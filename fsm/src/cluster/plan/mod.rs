@@ -10,6 +10,7 @@ pub mod formation;
 pub(super) mod lost_node;
 pub mod objects;
 pub mod own_ca;
+pub mod protection;
 pub(super) mod rebuild;
 pub(super) mod resize;
 pub mod restore;

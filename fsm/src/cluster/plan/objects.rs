@@ -3,6 +3,7 @@
 //! An object that has another owner, is unreadable or is being deleted blocks all writes, so that a
 //! cluster is never half created.
 
+use crate::cluster::observation::rebuild::Stage;
 use crate::cluster::observation::{Object, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::restore;
@@ -43,8 +44,25 @@ pub fn plan(observed: &Observation) -> Plan {
     match awaited_certificate(observed) {
         Some(cause) => without_certificate(steps, cause),
         None if steps.is_empty() => Plan::Done,
-        None => apply(steps),
+        None => apply(with_claim(observed, steps)),
     }
+}
+
+/// Creates a single broker's claim before its StatefulSet, which would create a placeholder. The claim also precedes
+/// the `NetworkPolicy`: if another broker's claim has the name, that policy would select the other broker's pod.
+fn with_claim(observed: &Observation, mut steps: Vec<Step>) -> Vec<Step> {
+    let rebuild = &observed.recovery.rebuild;
+    let is_due = rebuild.is_for_single_broker()
+        && rebuild.stage == Stage::Off
+        && observed.objects.stateful_set.is_none()
+        && observed.claim(restore::BROKER).is_none()
+        && steps.contains(&Step::Apply(Object::StatefulSet));
+    let needs_claim =
+        |it: &Step| matches!(it, Step::Apply(Object::NetworkPolicy | Object::StatefulSet));
+    if is_due && let Some(position) = steps.iter().position(needs_claim) {
+        steps.insert(position, Step::CreateVolume);
+    }
+    steps
 }
 
 /// Whether the brokers run without this object if Kubernetes refuses it. `is_unused_policy`: it is a new
@@ -138,10 +156,7 @@ fn blocking_object(observed: &Observation) -> Option<Cause> {
                 // The `Monitored` condition reports an unreadable `ServiceMonitor`.
                 Presence::Unknown { .. } if *object == Object::ServiceMonitor => return None,
                 Presence::Unknown { why } => (Reason::Unreadable, format!("{kind}: {why}")),
-                Presence::Deleting => (
-                    Reason::WaitingForDeletion,
-                    format!("{kind} is still being deleted"),
-                ),
+                Presence::Deleting => (Reason::WaitingForDeletion, deleting(observed, *object)),
                 _ => return None,
             };
             Some(Cause {
@@ -150,6 +165,19 @@ fn blocking_object(observed: &Observation) -> Option<Cause> {
                 message,
             })
         })
+}
+
+fn deleting(observed: &Observation, object: Object) -> String {
+    let message = format!("{} is still being deleted", object.kind());
+    match &observed.objects.stateful_set {
+        Some(set) if object == Object::StatefulSet && !set.foreign_finalizers.is_empty() => {
+            format!(
+                "{message}, and replaces no pod meanwhile; finalizers keep it: {}; check the controllers that added them",
+                set.foreign_finalizers.join(", ")
+            )
+        }
+        _ => message,
+    }
 }
 
 /// Reports all name collisions at once: after a restore from a backup, every object lacks an owner.

@@ -1,12 +1,12 @@
-//! Keeps an empty broker from starting in place of a lost volume, and prepares the rebuild of that volume: records
-//! the loss, deletes the StatefulSet and the placeholder claim, and waits for the backup to stop.
-//! [`super::restore`] then fills the new volume.
+//! Prepares the rebuild of a lost volume: records the loss, deletes the StatefulSet and the placeholder claim, and
+//! waits for the backup to stop. [`super::restore`] then fills the new volume.
 
 use chrono::{DateTime, Utc};
 
 use super::answer::Plan;
+use super::protection::{self, is_blank, volume};
 use super::restore::BROKER;
-use crate::cluster::observation::rebuild::{Mode, Rebuild, Stage, is_placeholder};
+use crate::cluster::observation::rebuild::{Mode, Rebuild, Stage};
 use crate::cluster::observation::{Object, Observation};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
@@ -16,46 +16,6 @@ use crate::status::Reason;
 const GONE: &str = "the volume claim of broker 0 is gone, and no empty broker starts";
 const BLANK: &str = "the volume of broker 0 is blank, and no empty broker starts";
 const STARTS_EMPTY: &str = "broker 0 starts on an empty volume";
-
-/// Returns the step that turns on or off the protection against replacing a lost volume with an empty one.
-pub(crate) fn protect(observed: &Observation) -> Option<Step> {
-    let rebuild = &observed.recovery.rebuild;
-    // Until the first claim is bound there is nothing to protect, and its settings can still be corrected.
-    let counts = |claim: &Claim| !claim.deleting && (claim.bound || rebuild.stage != Stage::Off);
-    let has_volume = volume(observed).is_some_and(counts)
-        && observed.recovery.restore.is_none()
-        && !is_blank(observed);
-    let stage = match (rebuild.mode, rebuild.stage) {
-        (None, _) => Stage::Off,
-        // This includes a volume that a user has recovered, which takes precedence over a rebuild.
-        (Some(_), _) if has_volume => Stage::Protected,
-        (Some(_), Stage::Off) if rebuild.creates_placeholders => Stage::Protected,
-        (Some(_), stage) => stage,
-    };
-    // Clear the rebuild request, because a leftover one would approve the next rebuild in advance.
-    let is_outdated = rebuild.requested || rebuild.unrecorded_bytes.is_some();
-    if stage != rebuild.stage || (is_outdated && (has_volume || is_blank(observed))) {
-        return Some(Step::RecordRebuild(stage));
-    }
-    // The claim template is immutable. Brokers that are stopped must not start with the new StatefulSet.
-    let set = observed
-        .objects
-        .lasting_set()
-        .filter(|it| it.replicas > 0)?;
-    if rebuild.refused_replacement.is_some() {
-        return None;
-    }
-    // The brokers run without a refused object, so the protection must not wait for it.
-    let is_applied = observed.objects.compared.iter().all(|(object, presence)| {
-        object.is_external_access()
-            || matches!(presence, Presence::Current | Presence::Refused { .. })
-    });
-    (has_volume && is_applied && rebuild.creates_placeholders != (stage != Stage::Off)).then(|| {
-        Step::OrphanStatefulSet {
-            uid: set.uid.clone(),
-        }
-    })
-}
 
 /// Plans the preparation of a rebuild. Done if a volume exists, or once the new volume can be written.
 pub(crate) fn plan(observed: &Observation) -> Plan {
@@ -68,7 +28,13 @@ pub(crate) fn plan(observed: &Observation) -> Plan {
         };
     }
     let may_run = may_run(observed);
-    match (rebuild.stage, rebuild.mode) {
+    let stage = match rebuild.stage {
+        Stage::Off => protection::stage(observed),
+        recorded => recorded,
+    };
+    match (stage, rebuild.mode) {
+        // `start_anew` replaces the first claim of a single broker.
+        (Stage::Off, Some(_)) => Plan::Done,
         (Stage::Off, _) if may_run || observed.claim(BROKER).is_none() => Plan::Done,
         (Stage::Off, _) => remove_claim(observed),
         _ if may_run => Plan::wait(
@@ -76,11 +42,12 @@ pub(crate) fn plan(observed: &Observation) -> Plan {
             format!("{GONE}; nothing is rebuilt while the pod may still run"),
             None,
         ),
-        (Stage::Protected, _) if rebuild.is_unused => {
-            start_anew(observed, Step::RecordRebuild(Stage::Off))
-        }
         (Stage::Protected, _) => record_loss(observed, GONE),
-        _ if is_confirmed(rebuild) => start_anew(observed, Step::StartEmpty),
+        // The protection ends last, because a StatefulSet with a placeholder would turn it on again.
+        _ if is_confirmed(rebuild) => match start_anew(observed) {
+            Plan::Done => Plan::act(Step::StartEmpty, Reason::BrokersStarting, STARTS_EMPTY),
+            plan => plan,
+        },
         _ if let Some(why) = &rebuild.backup_problem => Plan::wait(
             Reason::VolumeLost,
             format!("{GONE}; it cannot be rebuilt: {why}"),
@@ -126,11 +93,6 @@ pub(crate) fn plan(observed: &Observation) -> Plan {
     }
 }
 
-/// The pod refuses its volume, and the cluster still remembers another one.
-pub(crate) fn is_blank(observed: &Observation) -> bool {
-    observed.recovery.rebuild.is_blank && observed.recovery.canary.recorded.created
-}
-
 fn is_confirmed(rebuild: &Rebuild) -> bool {
     rebuild.confirmed_loss.is_some() && rebuild.confirmed_loss == rebuild.stage.loss_id()
 }
@@ -162,7 +124,11 @@ fn on_blank_volume(observed: &Observation) -> Plan {
 /// A new pod reads at once that a blank volume is allowed. The kubelet would retry the old pod only after minutes.
 fn restart_refusing_pod(observed: &Observation) -> Plan {
     let is_told = observed.objects.presence(Object::ConfigMap) == Some(&Presence::Current);
-    match observed.pod(BROKER).filter(|it| is_told && !it.terminating) {
+    let is_replaced = observed.objects.lasting_set().is_some();
+    match observed
+        .pod(BROKER)
+        .filter(|it| is_told && is_replaced && !it.terminating)
+    {
         Some(pod) => Plan::act(
             Step::RestartPod {
                 ordinal: BROKER,
@@ -175,11 +141,24 @@ fn restart_refusing_pod(observed: &Observation) -> Plan {
     }
 }
 
-/// The `last` step ends the protection. It follows the deletion of the StatefulSet, whose placeholders would turn
-/// the protection on again.
-fn start_anew(observed: &Observation, last: Step) -> Plan {
+/// Whether the first claim is gone before any broker has used it, so that nothing is lost.
+pub(crate) fn lacks_first_claim(observed: &Observation) -> bool {
+    let rebuild = &observed.recovery.rebuild;
+    let has_placeholder = rebuild.creates_placeholders || observed.claim(BROKER).is_some();
+    rebuild.is_for_single_broker()
+        && protection::stage(observed) == Stage::Off
+        && volume(observed).is_none()
+        && has_placeholder
+}
+
+/// Makes room for a new claim. The StatefulSet goes first, because it would create a placeholder again.
+pub(crate) fn start_anew(observed: &Observation) -> Plan {
+    if may_run(observed) {
+        let message = "the volume claim of broker 0 is gone; a new one is created once its pod is gone or unschedulable";
+        return Plan::wait(Reason::WaitingForDeletion, message, None);
+    }
     match remove_claim(observed) {
-        Plan::Done => Plan::act(last, Reason::BrokersStarting, STARTS_EMPTY),
+        Plan::Done => Plan::Done,
         Plan::Act { steps, .. } => Plan::act_all(steps, Reason::BrokersStarting, STARTS_EMPTY),
         _ => Plan::wait(Reason::WaitingForDeletion, STARTS_EMPTY, None),
     }
@@ -197,7 +176,9 @@ pub(super) fn start(observed: &Observation, since: DateTime<Utc>) -> Plan {
         .objects
         .stateful_set
         .as_ref()
-        .map_or(observed.spec.storage_bytes, |set| set.claim_bytes)
+        .map_or(observed.spec.storage_bytes, |set| {
+            observed.last_volume_bytes(set)
+        })
         .max(observed.recovery.rebuild.volume_bytes().unwrap_or(0));
     Plan::act(
         Step::RecordRebuild(Stage::Rebuilding { since, bytes }),
@@ -242,10 +223,4 @@ fn release_deleted_claim(observed: &Observation, claim: &Claim) -> Plan {
         ),
         _ => Plan::Done,
     }
-}
-
-fn volume(observed: &Observation) -> Option<&Claim> {
-    observed
-        .claim(BROKER)
-        .filter(|claim| !is_placeholder(claim))
 }

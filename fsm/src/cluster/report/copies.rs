@@ -3,7 +3,7 @@
 
 use crate::cluster::observation::Observation;
 use crate::cluster::observation::rebuild::Stage;
-use crate::cluster::plan::rebuild::is_blank;
+use crate::cluster::plan::protection::is_blank;
 use crate::recovery::{Request, time};
 use crate::shell;
 use crate::status::{Finding, Reason};

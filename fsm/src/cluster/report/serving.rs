@@ -100,8 +100,8 @@ fn why_not_safe(observed: &Observation) -> Option<Why> {
     })
 }
 
-/// The brokers of a restored namespace run and answer before anybody has adopted them. The broker of a new cluster
-/// also runs without a StatefulSet while the operator replaces that, but its claim shows whose broker it is.
+/// The brokers of a restored namespace run and answer before anybody has adopted them. A cluster's own broker also
+/// runs without a StatefulSet while the operator replaces that, but its claim shows whose broker it is.
 fn has_foreign_brokers(observed: &Observation) -> bool {
     let is_foreign = |it: &(Object, Presence)| {
         matches!(

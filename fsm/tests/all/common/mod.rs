@@ -278,6 +278,7 @@ pub fn cluster(states: &[State]) -> Observation {
                 last_good: true,
                 outdated: None,
                 deleting: false,
+                foreign_finalizers: Vec::new(),
             }),
             ..Objects::default()
         },

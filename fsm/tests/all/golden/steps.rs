@@ -55,7 +55,8 @@ fn of_clusters() -> Vec<StepPolicy> {
         Reassign { topic, partition, replicas }, RecordEmpty { claim, uid, since }, RestartPod { ordinal, uid },
         DeletePod { ordinal, uid }, DeleteStatefulSet { uid }, KeepVolume { claim, uid }, DeleteVolume { claim, uid },
         RemoveFinalizer, CreateCanary { container }, RecordCanary(cluster::canary::State::default()),
-        ResizePod { ordinal, uid }, RecordRebuild(cluster::rebuild::Stage::Off), StartEmpty, RetainVolume { volume },
+        ResizePod { ordinal, uid }, RecordRebuild(cluster::rebuild::Stage::Off),
+        RecordRebuild(cluster::rebuild::Stage::Protected), StartEmpty, RetainVolume { volume },
         RecordAborted { claim, uid, has_aborted: false }, RecordAborted { claim, uid, has_aborted: true },
         RecordLosses { losses }, LabelClaim { claim, uid }, RecordNamespaces { namespaces }, CreateCa,
         RecordCa { id }, RecordCaPublication { id }, IssueCertificate { issuer, trusted }, UpdateSecret { name },
@@ -124,8 +125,9 @@ fn describe(rules: StepPolicy) -> String {
         (rules.runs_after_rejection, "after a rejection"),
         (rules.needs_live_read, "live read"),
         (rules.detects_stale_object, "detects a stale object"),
+        (rules.precedes_status, "before the status"),
         (rules.removes_finalizer, "removes the finalizer"),
-        (rules.reports_success, "Event"),
+        (rules.reports_success && rules.has_event, "Event"),
     ];
     let set: Vec<_> = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
     let failure = rules.failure.as_str();

@@ -1,6 +1,5 @@
 //! The advice after a loss names the most complete copy first.
 
-use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::{Canary, Probe, Topic};
 use rivven_fsm::cluster::rebuild::{Mode, Stage};
 use rivven_fsm::cluster::{Observation, Partitions, Recovery};
@@ -193,16 +192,5 @@ fn the_pause_of_a_recovery_is_ended_only_by_a_command_that_checks_the_claim() {
             status.message().contains("kubectl rivven resume"),
             can_abandon
         );
-    }
-}
-
-#[test]
-fn a_new_cluster_is_not_ready_while_its_first_stateful_set_is_replaced() {
-    for is_deleting in [false, true] {
-        let mut seen = single();
-        seen.meta.last_phase = Some(Phase::Provisioning);
-        seen.objects.stateful_set.as_mut().unwrap().deleting = is_deleting;
-        let status = status(&seen, Stage::Protected, &after(&[("new", Topic::Found)]));
-        assert_eq!(status.phase() == Phase::Ready, !is_deleting);
     }
 }

@@ -51,10 +51,8 @@ fn a_protected_volume_records_its_size_and_keeps_no_request_that_would_approve_a
                 .foreground()
                 .eq(is_due.then_some(&Step::RecordRebuild(Stage::Protected)))
         );
-        assert_eq!(
-            decision.status().reason() == Reason::Applying,
-            is_due && is_well
-        );
+        assert_eq!(decision.status().reason() == Reason::AsWanted, is_well);
+        assert_eq!(decision.is_status_last(), is_due);
     });
 }
 

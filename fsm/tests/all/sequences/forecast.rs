@@ -8,7 +8,7 @@ use rivven_fsm::reconcile::ReconcileStep;
 use rivven_fsm::status::ConditionType;
 
 use super::catalog::Property::ForecastComesTrue;
-use super::cluster::{Cluster, RELEASED, SETTING, STORAGE, replicas};
+use super::cluster::{Cluster, EARLIER_SET, RELEASED, SETTING, STORAGE, replicas};
 use super::run::{MAX_RECONCILES, Run};
 use super::world::{SETTLE, Script, minutes, rounds};
 use crate::common::decide::Foreground;
@@ -31,7 +31,7 @@ const CHANGES: &[Script] = &[
     &[RELEASED, SETTLE, SETTING],
     &[RELEASED, SETTLE, STORAGE],
     &[RELEASED, ("proxyDisabled is toggled", 0), SETTLE, STORAGE],
-    &[RELEASED, SETTLE, ("storage.rebuild is set", 0)],
+    &[RELEASED, SETTLE, EARLIER_SET],
 ];
 
 fn forecast(run: &mut Run<Cluster>) -> Forecast {

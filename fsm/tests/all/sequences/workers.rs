@@ -116,6 +116,7 @@ impl Workers {
             newest_broker: None,
             last_errors: BTreeMap::new(),
             has_unrecorded_packs: false,
+            may_read_slot: false,
             warnings: connect::Warnings::default(),
         };
         Self {

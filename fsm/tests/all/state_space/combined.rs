@@ -99,7 +99,7 @@ fn canaries() -> [Canary; 7] {
     })
 }
 
-/// Checks the decision. `plain` has the steps that are taken without a canary.
+/// Checks the decision. `plain` has the steps that are taken without a probe of the canary.
 fn check(o: &Observation, d: &Decision<Step>, plain: &[Step]) {
     let canary = &o.recovery.canary;
     let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{o:#?}\n{d:#?}");
@@ -167,6 +167,9 @@ fn check(o: &Observation, d: &Decision<Step>, plain: &[Step]) {
         let is_safe = match step {
             Step::CreateCanary { .. } => !gone && !refuses && plain.is_empty(),
             Step::RecordCanary(state) => state.lost_at.is_some() == gone,
+            Step::CreateVolume if rebuild.stage == Stage::Off => {
+                o.claim(0).is_none() && o.objects.stateful_set.is_none()
+            }
             Step::CreateVolume => pod.is_none() && !rebuild.backup_running && !o.spec.stopped,
             Step::DeleteVolume { .. } => !has_volume && pod.is_none(),
             Step::DeleteStatefulSet { .. } | Step::DeletePod { .. } => !has_volume && !may_write,
@@ -211,9 +214,13 @@ fn canary_rebuild_and_operations_are_safe_together() {
             o.recovery.restore = is_rebuilt.then_some(Restore::Wanted);
             for recorded in phases.by_ref().take(if is_long { 3 } else { 1 }) {
                 o.meta.last_phase = Some(recorded);
-                o.recovery.canary = Canary::default();
-                let plain = next(&o, now()).only_foreground();
+                let mut plain = [None, None];
                 for canary in &canaries[..probes] {
+                    // A recorded canary shows that the first volume has been used.
+                    o.recovery.canary = Canary::default();
+                    o.recovery.canary.recorded.created = canary.recorded.created;
+                    let plain = plain[usize::from(canary.recorded.created)]
+                        .get_or_insert_with(|| next(&o, now()).only_foreground());
                     o.recovery.canary.clone_from(canary);
                     // Predicting later steps is slow and changes no step, so only some cases do it.
                     let decision = if visited % 101 == 0 {
@@ -221,7 +228,7 @@ fn canary_rebuild_and_operations_are_safe_together() {
                     } else {
                         next(&o, now())
                     };
-                    check(&o, &decision, &plain);
+                    check(&o, &decision, plain);
                     steps.extend(decision.only_foreground().iter().map(Step::name));
                     visited += 1;
                 }

@@ -6,6 +6,7 @@ mod busy;
 mod canary;
 mod combined;
 mod connects;
+mod first_start;
 mod formation;
 mod operations;
 mod rebuild;

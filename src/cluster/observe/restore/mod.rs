@@ -40,7 +40,7 @@ use crate::shared::rebuild;
 #[derive(Default)]
 pub(crate) struct Restoring {
     pub(crate) restore: Option<fsm::Restore>,
-    pub(crate) volume: Option<Value>,
+    pub(crate) volume: Option<Box<PersistentVolumeClaim>>,
     /// What a completed restore or rebuild could not bring back.
     pub(crate) lost: Option<String>,
     pub(crate) missing_pod: Option<facts::MissingPod>,
@@ -80,7 +80,7 @@ pub(crate) async fn observe_restore_job(
     };
     let claim = match cached {
         Some(cached) => Some(cached.as_ref().clone()),
-        // Nothing is restored, and `volumes` looks for a foreign claim.
+        // Nothing is restored, and a foreign claim makes the creation of ours fail.
         None if owner.is_first_attempt => None,
         None => {
             observer
@@ -94,12 +94,28 @@ pub(crate) async fn observe_restore_job(
     let first = spec.restore_from.as_ref();
     let first = first.filter(|_| !rebuild::recorded(owner.cluster).has_started_empty);
     let from = owner.rebuild.source(first, rebuild_from.map(|it| &it.from));
-    let hash = from.map(|from| render::restore::fingerprint(from, &set));
+    let purpose = match owner.rebuild {
+        Stage::Rebuilding { .. } => Purpose::Rebuild {
+            take_over: rebuild_from.and_then(|it| it.take_over.as_deref()),
+        },
+        _ => Purpose::NewCluster,
+    };
+    let hash = from.map(|from| render::restore::fingerprint(purpose, from, &set));
+    let mut volume = render::claim::claim(input, &set, storage_bytes);
+    match &hash {
+        Some(hash) => volume.metadata.store(annotations::RESTORING, hash),
+        None => (volume.metadata).store(annotations::SOURCE, &render::claim::fingerprint(spec)),
+    }
+    let volume = Some(Box::new(volume));
     let recorded = claim
         .as_ref()
         .and_then(|claim| claim.annotations().load(annotations::RESTORING));
     let Some(restore) = fsm::Restore::of(hash.as_ref(), claim.is_some(), recorded) else {
-        return Ok(Default::default());
+        let restoring = Restoring {
+            volume,
+            ..Restoring::default()
+        };
+        return Ok((restoring, ObjectState::default()));
     };
     let is_writing = matches!(restore, fsm::Restore::Writing { .. });
     let image = observer
@@ -109,19 +125,10 @@ pub(crate) async fn observe_restore_job(
         .unwrap_or_default();
     let job = from.zip(claim.filter(|_| is_writing)).map(|(from, claim)| {
         let uid = claim.uid().unwrap_or_default();
-        let purpose = match owner.rebuild {
-            Stage::Rebuilding { .. } => Purpose::Rebuild {
-                take_over: rebuild_from.and_then(|it| it.take_over.as_deref()),
-            },
-            _ => Purpose::NewCluster,
-        };
         let damage = confirmed_damage(&owner.cluster.metadata);
         let job = render::restore::job(purpose, input, from, &set, &uid, image, damage);
         json!(job)
     });
-    let volume = hash
-        .map(|hash| render::restore::volume(input, &set, &hash, storage_bytes))
-        .map(|claim| json!(claim));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare(&observer.caches, job.as_ref(), live.as_ref(), key.uid);
     let (restore, result) = match (&presence, &live) {

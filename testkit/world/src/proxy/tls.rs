@@ -1,11 +1,13 @@
 //! The proxy's TLS. Like the real one, it gets its Secret late, and keeps the last valid certificate.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use chrono::{DateTime, TimeDelta, Utc};
 use rivven_broker_client::access::hash;
 use rivven_broker_client::pem;
 use rivven_broker_client::tls::Presented;
+use rivven_operator::names;
 use rivven_sim::Sim;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
@@ -13,17 +15,16 @@ use serde_json::{Value, json};
 use tokio::io::DuplexStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::decoded;
+use super::{cluster_of, decoded};
 
-const HOST: &str = "rivven-x-0.rivven-x-headless.default.svc.cluster.local";
 /// The kubelet copies a changed Secret after this time.
 const KUBELET_DELAY: TimeDelta = TimeDelta::seconds(30);
 /// The proxy in this image insists on the internal name, and reports no expiry.
 const OLDER_IMAGE: &str = "operator:0.1.1";
 
-/// The certificate of the broker of the cluster `x`.
+/// The certificates of the brokers, by the name of their host.
 #[derive(Default)]
-pub struct Tls(Mutex<State>);
+pub struct Tls(Mutex<BTreeMap<String, State>>);
 
 #[derive(Clone, Default)]
 struct State {
@@ -45,9 +46,14 @@ struct Loaded {
 
 impl Tls {
     /// Puts TLS before a connection to the broker. Without a certificate, the connection is closed.
-    pub(crate) fn serve(&self, sim: &Sim, mut broker: DuplexStream) -> DuplexStream {
+    pub(crate) fn serve(
+        &self,
+        sim: &Sim,
+        pod: Option<&Value>,
+        mut broker: DuplexStream,
+    ) -> DuplexStream {
         let (client, server) = tokio::io::duplex(1 << 16);
-        let state = self.state(sim);
+        let state = pod.and_then(|pod| self.state(sim, pod));
         tokio::spawn(async move {
             let mut server = TlsAcceptor::from(state?.loaded?.config)
                 .accept(server)
@@ -60,14 +66,15 @@ impl Tls {
         client
     }
 
-    /// Returns the served chain as PEM.
+    /// Returns the chain that the cluster `x` serves, as PEM.
     pub fn served(&self, sim: &Sim) -> Option<String> {
-        Some(self.state(sim)?.loaded?.chain)
+        let pod = sim.shared("pods", "default", "rivven-x-0")?;
+        Some(self.state(sim, &pod)?.loaded?.chain)
     }
 
     /// Returns its part of `/proxy/status`.
-    pub(super) fn status(&self, sim: &Sim) -> Option<Value> {
-        let state = self.state(sim)?;
+    pub(super) fn status(&self, sim: &Sim, pod: &Value) -> Option<Value> {
+        let state = self.state(sim, pod)?;
         let files = hash(json!(state.files).to_string().as_bytes());
         let mut status = json!({ "files": files, "error": state.error });
         if !state.is_older {
@@ -78,13 +85,15 @@ impl Tls {
     }
 
     /// Returns `None` unless the pod serves TLS.
-    fn state(&self, sim: &Sim) -> Option<State> {
-        let pod = sim.get("pods", "default", "rivven-x-0")?;
+    fn state(&self, sim: &Sim, pod: &Value) -> Option<State> {
         let settings: Value = pod["metadata"]["annotations"]["rivven.io/tls-proxy"]
             .as_str()?
             .parse()
             .ok()?;
-        let mut state = self.0.lock().unwrap();
+        let (namespace, cluster) = cluster_of(pod);
+        let host = names::host(cluster, namespace, 0, "cluster.local");
+        let mut states = self.0.lock().unwrap();
+        let state = states.entry(host.clone()).or_default();
         if state.pod != pod["metadata"]["uid"] {
             *state = State {
                 pod: pod["metadata"]["uid"].clone(),
@@ -99,7 +108,7 @@ impl Tls {
             .zip(&mut files)
         {
             let name = settings[field].as_str();
-            if let Some(mut secret) = name.and_then(|it| sim.get("secrets", "default", it)) {
+            if let Some(mut secret) = name.and_then(|it| sim.get("secrets", namespace, it)) {
                 *file = secret["data"].take();
             }
         }
@@ -111,23 +120,23 @@ impl Tls {
             state.files = files;
             state.changed_at = None;
         }
-        state.error = state.load(now).err();
+        state.error = state.load(&host, now).err();
         Some(state.clone())
     }
 }
 
 impl State {
-    fn load(&mut self, now: DateTime<Utc>) -> Result<(), String> {
+    fn load(&mut self, host: &str, now: DateTime<Utc>) -> Result<(), String> {
         let [own, clients] = &self.files;
         let [chain, key, ca] =
             ["tls.crt", "tls.key", "ca.crt"].map(|it| decoded(&own[it]).unwrap_or_default());
         let clients = clients.get("ca.crt").and_then(decoded);
         let (presented, identity) = Presented::read(&chain, &key, Some(&ca), clients.as_deref())?;
-        let held_back = || presented.held_back_by(&self.loaded.as_ref()?.presented, HOST, now);
+        let held_back = || presented.held_back_by(&self.loaded.as_ref()?.presented, host, now);
         let problem = if self.is_older {
-            presented.problem(HOST, now)
+            presented.problem(host, now)
         } else {
-            presented.problem_alone(HOST, now).or_else(held_back)
+            presented.problem_alone(host, now).or_else(held_back)
         };
         problem.map_or(Ok(()), Err)?;
         let mut config =

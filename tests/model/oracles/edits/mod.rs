@@ -29,12 +29,14 @@ const REMAINS: &[&str] = &[
     "*/rivven.io/proven-spec: expected null*",
     "/statefulsets*/rivven.io/desired-hash:*",
     "/configmaps default/rivven-x-config/*/rivven.io/desired-hash:*",
-    // A volume that has grown records the request.
+    // A volume that has grown records the request, and still has the hash of its first class and size.
+    "/persistentvolumeclaims*/rivven.io/source:*",
     "/persistentvolumeclaims*/rivven.io/asked-*",
     // A topic that has grown records its first new partition, which can hold the records of a deleted topic.
     "/rivventopics*/rivven.io/topic-grown-from: expected null*",
     // Claim templates are immutable. The claims themselves follow the spec.
     "/statefulsets*/volumeClaimTemplates/0/metadata/*",
+    "/statefulsets*/volumeClaimTemplates/0/spec/resources/requests/storage:*",
     // That logins have ended, and the user's confirmation.
     "*/rivven.io/logins-ended:*",
     "*/rivven.io/confirm-open:*",

@@ -142,6 +142,10 @@ fn plan_for(next: &Restart<'_>, cause: &RestartCause) -> Plan {
     if let Some(wait) = await_revision(observed) {
         return wait;
     }
+    if observed.objects.lasting_set().is_none() {
+        let message = "the StatefulSet is being deleted, and would not replace the pod";
+        return Plan::wait(Reason::WaitingForDeletion, message, None);
+    }
     let counts =
         |guard: &&RolloutGuard| !next.context.is_unblocked || SIMULATED.contains(&guard.reason);
     let refusals = cause

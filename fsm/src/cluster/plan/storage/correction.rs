@@ -4,6 +4,7 @@
 use crate::cluster::observation::Observation;
 use crate::cluster::observation::rebuild::Stage;
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::protection;
 use crate::cluster::step::Step;
 use crate::facts::Broker;
 use crate::phase::Phase;
@@ -27,12 +28,15 @@ fn steps(observed: &Observation) -> Vec<Step> {
     let provisioning = &observed.storage.provisioning;
     let pods = || observed.brokers.iter().flat_map(|it| &it.pod);
     let has_no_volume = observed.recovery.rebuild.stage == Stage::Off
+        && protection::stage(observed) == Stage::Off
         && observed
             .claims()
             .all(|it| provisioning.is_unprovisioned(it))
         && pods().all(|it| it.has_started() != Some(true));
     let Some(set) = &observed.objects.stateful_set else {
-        let brokers = observed.brokers.iter().filter(|_| has_no_volume);
+        // The operator's own claim waits for its StatefulSet, which Kubernetes may refuse for a long time.
+        let is_outdated = has_no_volume && !provisioning.has_requested_claim;
+        let brokers = observed.brokers.iter().filter(|_| is_outdated);
         return brokers.flat_map(delete).collect();
     };
     // A difference alone is no cause, because an admission policy may rewrite every new template.

@@ -1,5 +1,5 @@
-//! Expands the claims. When all have grown, the StatefulSet is replaced while its pods keep running,
-//! because its claim template is immutable.
+//! Expands the claims. When all have grown, the StatefulSet of clustering brokers is replaced while its pods keep
+//! running, because its claim template is immutable.
 //!
 //! Some broker versions lose records if a disk that was full grows while they run. These brokers are
 //! stopped first, unless their proxy guards the disk.
@@ -238,8 +238,11 @@ fn replace_stateful_set(Expansion { observed, set, .. }: &Expansion<'_>) -> Opti
         .then(|| Plan::act(step, Reason::ReplacingStatefulSet, message))
 }
 
+/// The template of a single broker creates only placeholders, whose size does not matter.
 fn is_template_outdated(observed: &Observation, set: &StatefulSet) -> bool {
-    set.claim_bytes != observed.spec.storage_bytes && usable(observed).next().is_some()
+    !observed.recovery.rebuild.is_for_single_broker()
+        && set.claim_bytes != observed.spec.storage_bytes
+        && usable(observed).next().is_some()
 }
 
 fn start_brokers(expansion: &Expansion<'_>) -> Option<Plan> {

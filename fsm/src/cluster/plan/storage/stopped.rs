@@ -14,10 +14,10 @@ use crate::status::{Cause, Reason};
 /// Plans the expansion of volumes that no pod uses.
 pub(crate) fn plan(context: &PlanContext<'_>, set: &StatefulSet) -> Plan {
     let (observed, policy) = (context.observed, &context.expansion);
-    // A person has put a claim that is smaller than the template in place, and may be about to lower
+    // A person has put a claim that is smaller than the last volume in place, and may be about to lower
     // `storage.size`. Raising it now would undo that move for good.
     let (claims, replaced): (Vec<&Claim>, Vec<&Claim>) =
-        usable(observed).partition(|it| it.capacity >= Some(set.claim_bytes));
+        usable(observed).partition(|it| it.capacity >= Some(observed.last_volume_bytes(set)));
     let size = quantity(observed.spec.storage_bytes);
     let steps: Vec<Step> = claims
         .iter()

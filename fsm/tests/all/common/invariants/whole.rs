@@ -104,6 +104,13 @@ fn step_holds(observed: &Observation, step: &Step) -> Result<(), String> {
             *stage != rebuild.stage || rebuild.requested,
             "recorded as it is"
         ),
+        Step::CreateVolume if observed.recovery.restore.is_none() => hold!(
+            rebuild.mode.is_some()
+                && rebuild.stage == Stage::Off
+                && seen.objects.stateful_set.is_none()
+                && seen.claim(0).is_none(),
+            "an empty volume is created after the first start"
+        ),
         Step::ResizePod { ordinal, .. } => hold!(
             observed.rollout.resizes.get(ordinal) == Some(&PodResize::Needed),
             "resized twice"
@@ -116,7 +123,7 @@ fn step_holds(observed: &Observation, step: &Step) -> Result<(), String> {
             if seen.deletion.is_none()
                 && (has_no_records || is_node_dead && rebuild.stage != Stage::Off) => {}
         Step::OrphanStatefulSet { .. }
-            if rebuild.creates_placeholders != (rebuild.stage != Stage::Off) => {}
+            if rebuild.creates_placeholders != rebuild.mode.is_some() => {}
         Step::RestartPod { uid, .. }
             if observed.security.tls.expired_pods.contains(uid) || is_given_up =>
         {

@@ -2,7 +2,7 @@
 //! operator sees the states in between.
 
 use rivven_fsm::cluster::PodResize;
-use rivven_fsm::cluster::rebuild::{NO_VOLUME, is_placeholder};
+use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage, is_placeholder};
 use rivven_fsm::facts::{
     Claim, Container, Figures, MissingPod, Pod, Resize, Unschedulable, Usage, percent,
 };
@@ -26,7 +26,7 @@ pub const ACTORS: &[Event<Cluster>] = events! { |w, n|
     "broker {n} talks to the others" => w.replicate(n),
     "the backup and the proxy sync" => {
         w.load_policy();
-        w.objects.recovery.rebuild.backup_running = w.objects.recovery.rebuild.mode.is_some() && !w.objects.recovery.rebuild.stage.suspends_backups();
+        w.objects.recovery.rebuild.backup_running = matches!(w.objects.recovery.rebuild.stage, Stage::Protected | Stage::Lost { .. });
         if w.process(0).volume == Volume::BeingRestored {
             w.processes[0].volume = Volume::Restored;
         }

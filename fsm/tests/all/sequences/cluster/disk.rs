@@ -107,7 +107,22 @@ impl Cluster {
 
         let unprovisioned = self.objects.claims().filter(|it| is_unprovisioned(it));
         let unprovisioned = unprovisioned.map(|it| (it.name.clone(), text())).collect();
+        let wanted = self
+            .desired
+            .accepted
+            .as_ref()
+            .map(|it| &it.candidate.requested);
+        let has_requested_claim =
+            self.objects
+                .claim(0)
+                .zip(wanted)
+                .is_some_and(|(claim, wanted)| {
+                    claim.requested == wanted.storage_bytes
+                        && self.disk.claim_class == wanted.storage_class
+                });
         let found = &mut self.objects.storage.provisioning;
+        found.has_requested_claim =
+            has_requested_claim && self.objects.recovery.rebuild.mode.is_some();
         found.unprovisioned = unprovisioned;
         if let (Some(old), Some(new)) = (&self.history.accepted, &self.desired.accepted) {
             let [old, new] = [old, new].map(|it| &it.candidate.requested);
@@ -126,6 +141,11 @@ impl Cluster {
                 self.disk
                     .template_class
                     .clone_from(&spec.candidate.requested.storage_class);
+            }
+            Step::CreateVolume => {
+                let spec = self.desired.accepted.as_ref().unwrap_or(&self.spec);
+                let class = &spec.candidate.requested.storage_class;
+                self.disk.claim_class.clone_from(class);
             }
             Step::ExpandVolume { bytes, .. } if !self.is_clustered() => {
                 // Without the guard, the released broker loses records if its disk grows while it runs.

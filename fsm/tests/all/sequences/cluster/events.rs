@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_fsm::change::{Generation, Logins, PodOptions, Revision};
-use rivven_fsm::cluster::rebuild::Mode;
+use rivven_fsm::cluster::rebuild::{Mode, Stage};
 use rivven_fsm::cluster::{
     AutoExpand, Certificate, Deletion, Exposure, Partitions, PodResize, ReclaimPolicy,
     RequestedSpec, Trimmer,
@@ -42,6 +42,9 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the maintenance window closes" => w.objects.spec.windows = vec![nightly(w.objects.meta.now, 12)],
     "storage.rebuild is set" => if !w.is_clustered() && w.history.accepted.is_some() {
         w.objects.recovery.rebuild.mode = Some(if n < 3 { Mode::Automatic(Duration::from_secs(n.into())) } else { Mode::OnRequest });
+    },
+    "the StatefulSet becomes one of release 0.1" => if w.objects.recovery.rebuild.stage == Stage::Protected && w.runs(0) {
+        (w.objects.recovery.rebuild.stage, w.objects.recovery.rebuild.creates_placeholders) = (Stage::Off, false);
     },
     "onNodeLoss is set" => w.objects.recovery.rebuild.on_node_loss = w.objects.recovery.rebuild.mode.map(|_| Duration::from_secs(n.into())),
     "a restart of broker {n} is requested" => w.edit_pod(n, |pod| pod.restart_asked = true),

@@ -42,7 +42,7 @@ use super::world::{Event, RECONCILE, SETTLE, Script, World};
 use crate::common::decide::Foreground;
 use crate::common::edit::with;
 use crate::common::values::{foreign, unreadable};
-use crate::common::{cluster, clustered, partition, requested, whole_decision_holds};
+use crate::common::{claim, cluster, clustered, partition, requested, whole_decision_holds};
 
 pub const RELEASED: (&str, u32) = ("one released broker is requested", 0);
 pub const SETTING: (&str, u32) = ("a setting changes", 0);
@@ -57,6 +57,7 @@ const MEMORY: (&str, u32) = ("the memory grows", 0);
 const STOP: (&str, u32) = ("stopped is toggled", 0);
 
 pub const UPGRADE: (&str, u32) = ("the operator is upgraded", 0);
+pub const EARLIER_SET: (&str, u32) = ("the StatefulSet becomes one of release 0.1", 0);
 const LOGINS: (&str, u32) = ("logins become those of kind {n}", 2);
 
 pub const fn replicas(count: u32) -> (&'static str, u32) {
@@ -114,11 +115,8 @@ impl World for Cluster {
         (&[RELEASED, SETTLE], &[UPGRADE], &[]),
         (&[RELEASED, SETTLE], &[MEMORY], &[Upgrading, Ready]),
         (&[RELEASED, SETTLE], &[STORAGE], &[Scaling, Ready]),
-        (
-            &[RELEASED, SETTLE],
-            &[("storage.rebuild is set", 0)],
-            &[Upgrading, Ready],
-        ),
+        (&[RELEASED, SETTLE], &[("storage.rebuild is set", 0)], &[]),
+        (&[RELEASED, SETTLE], &[EARLIER_SET], &[Upgrading, Ready]),
         (
             &[RELEASED, SETTLE, STOP, SETTLE],
             &[STOP],
@@ -305,7 +303,13 @@ impl World for Cluster {
             Step::ElectLeaders { .. } | Step::Reassign { .. } => {
                 self.partitions = self.objects.known_partitions().unwrap_or_default().to_vec();
             }
-            Step::CreateVolume => self.processes[0].volume = Volume::BeingRestored,
+            Step::CreateVolume if self.objects.recovery.restore.is_some() => {
+                self.processes[0].volume = Volume::BeingRestored;
+            }
+            Step::CreateVolume => self.edit_claim(0, |it| {
+                let named = claim(0, true, false);
+                (it.name, it.uid) = (named.name, named.uid);
+            }),
             Step::ReleaseVolume { .. } | Step::CreateCanary { .. } => {
                 self.processes[0].volume = Volume::WithCanary;
             }

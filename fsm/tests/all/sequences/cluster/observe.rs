@@ -6,6 +6,7 @@ use rivven_fsm::change::start::Start;
 use rivven_fsm::change::{self, Choice, Inputs, JobProgress, Revision, Workload, check_and_choose};
 use rivven_fsm::cluster::canary::{Probe, Topic};
 use rivven_fsm::cluster::plan::storage;
+use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
     Object, Observation, Partitions, PodResize, Restore, Restored, admission,
 };
@@ -159,6 +160,8 @@ impl Cluster {
         seen.admission.outcome = choice.admission;
         seen.spec.replicas = in_force.requested.replicas;
         seen.spec.capabilities = in_force.capabilities;
+        let mode = &mut seen.recovery.rebuild.mode;
+        *mode = (!in_force.capabilities.clustering).then(|| mode.unwrap_or(Mode::OnRequest));
         seen.spec.storage_bytes = storage::size(
             in_force.requested.storage_bytes,
             seen.spec.auto_expand.as_ref(),

@@ -74,7 +74,6 @@ mod long {
                 with.push(ready.duration_since(began));
 
                 // The baseline: the same StatefulSet under another name, without the operator.
-                // The operator replaces it at about this time.
                 let set_name = format!("rivven-{name}");
                 let set = wait::until("the StatefulSet", || place.find::<StatefulSet>(&set_name));
                 let set = set.await?;

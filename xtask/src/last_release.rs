@@ -10,7 +10,7 @@ use crate::progress::{note, step};
 use crate::shell::program;
 use crate::{checkout, images, paths};
 
-const COMMIT: &str = "f5a8e16f";
+const COMMIT: &str = "27d8ffc4";
 
 /// Returns its commit, and says so if another one stands in for it.
 pub(crate) fn commit() -> Result<String> {

@@ -137,7 +137,7 @@ enum Task {
     Benchmark,
     /// Measures requests, time and scale, and writes them to `docs/reference/performance.md`.
     Measure {
-        /// Parts (`requests`, `time`, `scale`) and options. `-- --help` lists them.
+        /// Parts (`requests`, `time`, `scale`, `secured-scale`) and options. `-- --help` lists them.
         #[arg(allow_hyphen_values = true)]
         args: Vec<String>,
     },

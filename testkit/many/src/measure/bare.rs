@@ -14,11 +14,12 @@ use crate::watch;
 /// The name of the cluster whose objects are copied.
 const ORIGINAL: &str = "original";
 /// Group and kind, in the order in which the operator creates them.
-const KINDS: [(&str, &str); 6] = [
+const KINDS: [(&str, &str); 7] = [
     ("", "Secret"),
     ("", "ConfigMap"),
     ("", "Service"),
     ("policy", "PodDisruptionBudget"),
+    ("", "PersistentVolumeClaim"),
     ("networking.k8s.io", "NetworkPolicy"),
     ("apps", "StatefulSet"),
 ];
@@ -86,8 +87,8 @@ fn manifest(resource: &ApiResource, object: &DynamicObject) -> Result<String> {
     {
         spec.retain(|field, _| !field.starts_with("clusterIP"));
     }
-    // The operator keeps a second start from getting a new volume, but this is the copy's first start.
-    if let Some(Value::Object(claim)) = manifest.pointer_mut("/spec/volumeClaimTemplates/0/spec") {
+    // The copy gets a volume of its own, on which this is the first start.
+    if let Some(Value::Object(claim)) = manifest.pointer_mut("/spec") {
         claim.remove("volumeName");
     }
     if let Some(expects_records) = manifest.pointer_mut("/data/expects-records") {

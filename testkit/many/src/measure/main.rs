@@ -7,6 +7,7 @@ mod page;
 mod requests;
 mod scale;
 mod servers;
+mod setup;
 mod simulation;
 mod time;
 mod usage;
@@ -17,6 +18,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Parser, ValueEnum};
+
+use self::setup::Setup;
 
 /// The operator's allocator, because the simulated Kubernetes allocates as much as the operator.
 #[global_allocator]
@@ -44,23 +47,28 @@ struct Cli {
     /// Runs one simulation. `scale` passes this in a new network namespace.
     #[arg(long, hide = true)]
     simulate: Option<u32>,
+    /// The clusters of that simulation.
+    #[arg(long, hide = true, value_enum, default_value_t)]
+    setup: Setup,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
-    /// The requests for one cluster, and the delay of its first topic.
+    /// The requests for everyday operations, and the delay of a first topic.
     Requests,
     /// The time until many clusters are Ready, beside their bare objects.
     Time,
     /// Up to a thousand clusters on the model of Kubernetes.
     Scale,
+    /// The same with TLS and logins.
+    SecuredScale,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let cli = Cli::parse();
     if let Some(clusters) = cli.simulate {
-        let result = simulation::run(clusters).await?;
+        let result = simulation::run(clusters, cli.setup).await?;
         println!("{}", serde_json::to_string(&result)?);
         return Ok(());
     }
@@ -77,9 +85,14 @@ async fn main() -> Result<()> {
                 "time",
                 Box::pin(time::measure(&cli.clusters, cli.runs, &cli.renew)).await?,
             ),
-            Part::Scale => (
-                "scale",
-                scale::measure(&cli.simulated, &page.with_extension("svg")).await?,
+            Part::Scale => {
+                let picture = page.with_extension("svg");
+                let results = scale::measure(&cli.simulated, Setup::Plain, Some(&picture));
+                ("scale", results.await?)
+            }
+            Part::SecuredScale => (
+                "secured-scale",
+                scale::measure(&cli.simulated, Setup::Secured, None).await?,
             ),
         };
         println!("\n{results}");

@@ -4,10 +4,12 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
 use tokio::process::Command;
 
 use crate::chart::{self, Panel};
 use crate::page::{self, number, row};
+use crate::setup::Setup;
 use crate::simulation::Outcome;
 
 const MAX_RESTART_SECONDS: f64 = 60.0;
@@ -25,10 +27,10 @@ const CURVES: [Figure; 3] = [
     ("Peak resident memory, MiB", |run| run.peak_mib),
 ];
 
-pub async fn measure(sizes: &[u32], picture: &Path) -> Result<String> {
+pub async fn measure(sizes: &[u32], setup: Setup, picture: Option<&Path>) -> Result<String> {
     let mut runs = Vec::new();
     for &clusters in sizes {
-        let run = simulate(clusters).await?;
+        let run = simulate(clusters, setup).await?;
         println!("{run:.1?}");
         runs.push(run);
     }
@@ -57,7 +59,9 @@ pub async fn measure(sizes: &[u32], picture: &Path) -> Result<String> {
             .map(|run| (number(run.clusters), value(run)))
             .collect(),
     });
-    chart::draw(picture, "clusters, each with ten topics", &panels)?;
+    if let Some(picture) = picture {
+        chart::draw(picture, "clusters, each with ten topics", &panels)?;
+    }
     let last = runs.last().context("no size was given")?;
     let growth = panels.iter().filter_map(|panel| {
         let (title, growth) = (panel.title.rsplit_once(',')?.0, growth(&panel.points)?);
@@ -89,13 +93,15 @@ fn growth(points: &[(f64, f64)]) -> Option<f64> {
     Some(slope(middle, last) / slope(first, middle))
 }
 
-async fn simulate(clusters: u32) -> Result<Outcome> {
+async fn simulate(clusters: u32, setup: Setup) -> Result<Outcome> {
+    let setup = setup.to_possible_value().context("the name of the setup")?;
     let hosts = tempfile::NamedTempFile::new()?;
     let output = Command::new("unshare")
         .args(["--net", "--mount", "bash", "-c", ISOLATE])
         .arg(hosts.path())
         .arg(std::env::current_exe()?)
         .args(["--simulate", &clusters.to_string()])
+        .args(["--setup", setup.get_name()])
         .env("RIVVEN_HOSTS", hosts.path())
         .stdout(Stdio::piped())
         .spawn()?

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use rivven_e2e::variable;
-use rivven_operator::broker::{Access, BrokerAddress};
+use rivven_operator::broker::BrokerAddress;
 use rivven_operator::k8s::pod;
 use rivven_operator::names;
 use rivven_sim::Sim;
@@ -23,6 +23,8 @@ use tokio::net::TcpListener;
 
 /// The default health port of workers.
 const WORKER_PORT: u16 = 8080;
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 0x16;
 const FIRST_BROKER: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 
 /// Starts an HTTP proxy to the simulated API server, and returns the proxy's address.
@@ -54,9 +56,7 @@ pub async fn api_server(client: Client) -> Result<SocketAddr> {
 /// Gives each cluster's broker a loopback address and a DNS name. `clusters` holds namespaces and names.
 /// Workers have the loopback addresses of their pods.
 pub async fn pods(sim: &Sim, clusters: &[(String, String)]) -> Result<()> {
-    let Access::Piped(connect) = Fleet::new(sim).access() else {
-        bail!("the model's brokers have no pipes");
-    };
+    let fleet = Fleet::new(sim);
     let (mut hosts, mut brokers) = (String::new(), HashMap::new());
     for (bits, (namespace, name)) in (FIRST_BROKER.to_bits()..).zip(clusters) {
         let ip = IpAddr::from(Ipv4Addr::from_bits(bits));
@@ -76,15 +76,18 @@ pub async fn pods(sim: &Sim, clusters: &[(String, String)]) -> Result<()> {
     let brokers = Arc::new(brokers);
     for port in [names::CLIENT_PORT, names::API_PORT, WORKER_PORT] {
         let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
-        let (sim, brokers, connect) = (sim.clone(), brokers.clone(), connect.clone());
+        let (sim, brokers, fleet) = (sim.clone(), brokers.clone(), fleet.clone());
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let (sim, brokers, connect) = (sim.clone(), brokers.clone(), connect.clone());
+                let (sim, brokers, fleet) = (sim.clone(), brokers.clone(), fleet.clone());
                 tokio::spawn(async move {
                     stream.set_nodelay(true)?;
                     let ip = stream.local_addr()?.ip();
                     let address = brokers.get(&ip).cloned().or_else(|| worker(&sim, ip));
-                    let mut pipe = connect(&address.context("no pod has this address")?, port);
+                    let address = address.context("no pod has this address")?;
+                    let mut first = [0];
+                    stream.peek(&mut first).await?;
+                    let mut pipe = fleet.connect(&address, port, first == [TLS_HANDSHAKE]);
                     anyhow::Ok(tokio::io::copy_bidirectional(&mut stream, &mut pipe).await?)
                 });
             }

@@ -13,6 +13,7 @@ use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
+use crate::setup::Setup;
 use crate::{servers, usage};
 
 const CLUSTERS_PER_NAMESPACE: u32 = 10;
@@ -42,15 +43,15 @@ pub struct Outcome {
     pub restart_writes: usize,
 }
 
-pub async fn run(clusters: u32) -> Result<Outcome> {
+pub async fn run(clusters: u32, setup: Setup) -> Result<Outcome> {
     let sim = Sim::new(1);
     sim.set_time(chrono::Utc::now());
-    servers::pods(&sim, &populate(&sim, clusters)?).await?;
+    servers::pods(&sim, &populate(&sim, clusters, setup)?).await?;
     let [clusters, topics, connectors] = RESOURCES.map(|resource| sim.list(resource).len());
 
     let mut first = Operator::start(sim.session("first")).await?;
-    all_ready(&sim).await?;
-    let ready_seconds = first.began.elapsed().as_secs_f64();
+    let simulated = all_ready(&sim).await?;
+    let ready_seconds = (first.began.elapsed().saturating_sub(simulated)).as_secs_f64();
     let cpu_seconds = usage::cpu_seconds(first.pid)?;
     first.idle(clusters + topics + connectors).await?;
     let peak_mib = usage::peak_mib(first.pid)?;
@@ -73,7 +74,7 @@ pub async fn run(clusters: u32) -> Result<Outcome> {
 }
 
 /// Creates the custom resources, and returns the namespace and name of each cluster.
-fn populate(sim: &Sim, clusters: u32) -> Result<Vec<(String, String)>> {
+fn populate(sim: &Sim, clusters: u32, setup: Setup) -> Result<Vec<(String, String)>> {
     for crd in crds() {
         sim.apply(json!(crd));
     }
@@ -87,7 +88,7 @@ fn populate(sim: &Sim, clusters: u32) -> Result<Vec<(String, String)>> {
             let spec = json!({ "clusterRef": reference, "version": "0.0.22", "sources": [source] });
             create::<RivvenConnect>(sim, &namespace, &name, &spec)?;
         }
-        let spec = json!({ "replicas": 1, "version": "0.0.22" });
+        let spec = setup.of(json!({ "replicas": 1, "version": "0.0.22" }));
         create::<RivvenCluster>(sim, &namespace, &name, &spec)?;
         for topic in 0..TOPICS_PER_CLUSTER {
             let spec = json!({ "clusterRef": reference, "partitions": 3 });
@@ -108,9 +109,9 @@ where
     Ok(())
 }
 
-/// Runs Kubernetes' controllers until every custom resource is Ready.
-async fn all_ready(sim: &Sim) -> Result<()> {
-    let began = Instant::now();
+/// Runs Kubernetes' controllers until every custom resource is Ready, and returns the time that they took.
+async fn all_ready(sim: &Sim) -> Result<Duration> {
+    let (began, mut simulated) = (Instant::now(), Duration::ZERO);
     loop {
         let step = Instant::now();
         let waiting = tokio::task::block_in_place(|| {
@@ -121,12 +122,26 @@ async fn all_ready(sim: &Sim) -> Result<()> {
             let mut resources = RESOURCES.iter();
             resources.find_map(|resource| sim.select(resource, is_waiting).pop())
         });
+        let took = step.elapsed();
+        simulated += took;
         let Some(waiting) = waiting else {
-            return Ok(());
+            return Ok(simulated);
         };
         ensure!(began.elapsed() < LIMIT, "this is not Ready: {waiting:#}");
-        // Pause, because the simulated API server answers no request during a step.
-        sleep(PAUSE.max(step.elapsed() * 4)).await;
+        // The simulated API server answers no request during a step.
+        while_operator_writes(sim, took * 4).await;
+    }
+}
+
+/// Waits until the operator needs the next step, but no longer than `limit` and one pause.
+async fn while_operator_writes(sim: &Sim, limit: Duration) {
+    let began = Instant::now();
+    loop {
+        let before = sim.version();
+        sleep(PAUSE).await;
+        if sim.version() == before || began.elapsed() >= limit {
+            return;
+        }
     }
 }
 

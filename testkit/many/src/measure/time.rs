@@ -28,6 +28,7 @@ struct Run {
 }
 
 struct Pair {
+    clusters: u32,
     operator: Run,
     bare: Run,
 }
@@ -36,12 +37,17 @@ impl Pair {
     fn ratio(&self) -> f64 {
         self.operator.seconds / self.bare.seconds
     }
+
+    fn added_milliseconds(&self) -> f64 {
+        let busy = |run: &Run| run.api_server_seconds + run.operator_seconds;
+        (busy(&self.operator) - busy(&self.bare)) * 1000.0 / f64::from(self.clusters)
+    }
 }
 
 type Figure = (&'static str, usize, fn(&Pair) -> f64);
 
 /// Each table row's title, number of decimal places, and value.
-const FIGURES: [Figure; 8] = [
+const FIGURES: [Figure; 9] = [
     ("All Ready with the operator, s", 1, |pair| {
         pair.operator.seconds
     }),
@@ -60,6 +66,11 @@ const FIGURES: [Figure; 8] = [
     ("Operator's processor time, s", 1, |pair| {
         pair.operator.operator_seconds
     }),
+    (
+        "**Processor time that operator and API server add to each cluster, ms**",
+        0,
+        Pair::added_milliseconds,
+    ),
     ("Operator's requests per cluster", 1, |pair| {
         pair.operator.operator_requests
     }),
@@ -86,7 +97,11 @@ pub async fn measure(sizes: &[u32], pairs: u32, renew: &[OsString]) -> Result<St
                 let bare = run(clusters, Some(&objects), renew).await?;
                 (run(clusters, None, renew).await?, bare)
             };
-            all.push(Pair { operator, bare });
+            all.push(Pair {
+                clusters,
+                operator,
+                bare,
+            });
         }
         columns.push((clusters, all));
     }

@@ -8,8 +8,8 @@ use tokio::process::Command;
 async fn every_measurement_runs_and_fills_its_section_of_the_performance_page() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let page = folder.path().join("performance.md");
-    let sections =
-        ["requests", "time", "scale"].map(|part| format!("<!-- {part} --><!-- /{part} -->"));
+    let sections = ["requests", "time", "scale", "secured-scale"]
+        .map(|part| format!("<!-- {part} --><!-- /{part} -->"));
     std::fs::write(&page, sections.join("\n"))?;
     let output = Command::new(variable("RIVVEN_E2E_MEASURE")?)
         .args(["--runs=1", "--clusters=3", "--simulated=20", "--page"])
@@ -25,7 +25,7 @@ async fn every_measurement_runs_and_fills_its_section_of_the_performance_page() 
     // Timing targets are not checked, because they need an idle machine and several runs.
     let written = std::fs::read_to_string(&page)?;
     for line in [
-        "| – objects created | 8 (8 to 8) |",
+        "| each operation keeps its budget | yes |",
         "| **Ratio within a pair** |",
         "| Topics | 200 |",
         "| a restart writes nothing | yes |",

@@ -1,5 +1,6 @@
 //! The interface that each type of sink implements.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ pub(crate) struct Batch {
     pub(crate) start: u64,
     /// The offset to commit once the batch is delivered.
     pub(crate) next: u64,
+    /// The partitions of the topic that had lost their first records when the sink found them. Only a destination
+    /// with a [`RowLookup`] gets these.
+    pub(crate) expired: BTreeSet<u32>,
     pub(crate) delivery: Delivery,
 }
 

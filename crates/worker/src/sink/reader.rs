@@ -4,7 +4,7 @@
 //! A *pack* is one record of the broker that holds many changes. The reader unpacks it, so a batch can end in
 //! the middle of a pack, while a committed offset cannot.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -114,6 +114,7 @@ impl Cursor {
             too_large: Vec::new(),
             start,
             next: self.next,
+            expired: BTreeSet::new(),
             delivery: Delivery::default(),
         })
     }
@@ -137,6 +138,8 @@ pub(crate) struct Reader<'a> {
     cursors: VecDeque<Cursor>,
     needs_truncates_in_order: bool,
     truncates: TruncateOrder,
+    /// [`Batch::expired`] by topic, if the destination needs that.
+    expired: Option<HashMap<String, BTreeSet<u32>>>,
     discovered: Option<Instant>,
     has_found_records: bool,
     /// When the reader noticed that the sink stops.
@@ -165,6 +168,7 @@ impl<'a> Reader<'a> {
             cursors: VecDeque::new(),
             needs_truncates_in_order: destination.needs_truncates_in_order(),
             truncates: TruncateOrder::default(),
+            expired: destination.row_lookup().map(|_| HashMap::new()),
             discovered: None,
             has_found_records: false,
             stopped_at: None,
@@ -175,6 +179,16 @@ impl<'a> Reader<'a> {
     /// Waits for the next batch, or until the context stops. It must not be cancelled, because that
     /// would cost the connection for the last commits. The reader must be dropped after an error.
     pub(crate) async fn next(&mut self) -> Result<Option<Batch>> {
+        let mut batch = self.wait_for_batch().await?;
+        if let Some((batch, expired)) = batch.as_mut().zip(self.expired.as_ref())
+            && let Some(partitions) = expired.get(&batch.partition.topic)
+        {
+            batch.expired.clone_from(partitions);
+        }
+        Ok(batch)
+    }
+
+    async fn wait_for_batch(&mut self) -> Result<Option<Batch>> {
         while !self.context.stop.is_cancelled() {
             if self
                 .discovered
@@ -331,6 +345,12 @@ impl<'a> Reader<'a> {
                     self.context.status.name
                 );
                 broker.commit(group, &partition, next).await?;
+            }
+            if let Some(expired) = &mut self.expired
+                && broker.bounds(&partition).await?.start > 0
+            {
+                let topic = expired.entry(partition.topic.clone()).or_default();
+                topic.insert(partition.index);
             }
             self.cursors.push_back(Cursor {
                 partition,
@@ -496,6 +516,7 @@ impl<'a> Reader<'a> {
             bytes,
             start,
             next: cursor.next,
+            expired: BTreeSet::new(),
             delivery: Delivery::default(),
         })
     }

@@ -35,10 +35,12 @@ pub(super) struct Change<'a> {
     /// `stamp.missing` lists the unchanged columns whose values the record omits.
     pub(super) stamp: Stamp,
     pub(super) effect: Effect,
+    /// The names and types of the columns, if the record has them.
+    pub(super) columns: Option<Box<RawValue>>,
 }
 
 /// A table in one index.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Table {
     pub(super) index: String,
     pub(super) name: String,
@@ -54,14 +56,17 @@ pub(super) enum Note {
     EndedSnapshot,
     /// The index has changes of the table as a log, because they have no key.
     Keyless,
+    /// What the sink still has to do or to report.
+    Unfinished,
 }
 
 impl Note {
-    pub(super) const ALL: [Self; 4] = [
+    pub(super) const ALL: [Self; 5] = [
         Self::LastTruncate,
         Self::DeferredTruncate,
         Self::EndedSnapshot,
         Self::Keyless,
+        Self::Unfinished,
     ];
 }
 
@@ -73,11 +78,18 @@ impl Table {
             Note::DeferredTruncate => "deferred",
             Note::EndedSnapshot => "ended",
             Note::Keyless => "keyless",
+            Note::Unfinished => "unfinished",
         };
         Address {
             index: deleted_index(&self.index),
             id: format!("{HASHED}{kind}:{:x}", Sha256::digest(&self.name)),
         }
+    }
+
+    /// The name in the stamps of the table's logged changes. It differs from that of its rows, because a truncate
+    /// must leave the log.
+    pub(super) fn log_name(&self) -> String {
+        format!("log:{}", self.name)
     }
 
     pub(super) fn stamp(&self, order: &str) -> Stamp {
@@ -95,13 +107,22 @@ pub(super) struct TableEvent {
     pub(super) order: String,
     pub(super) is_truncate: bool,
     pub(super) has_key: bool,
+    pub(super) database: Option<String>,
+    /// When the broker stored the record, in milliseconds.
+    pub(super) published_at: i64,
     pub(super) snapshot: Option<SnapshotMarker>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the fields of a record")]
 pub(super) struct SnapshotMarker {
     /// The order at which the snapshot began.
     pub(super) begin: String,
+    /// The record is the snapshot's first.
+    pub(super) is_first: bool,
     pub(super) is_end: bool,
+    /// Only the end marker has these two.
+    pub(super) is_keyed: bool,
+    pub(super) replaces: bool,
     /// When the source read the record's row, in milliseconds.
     pub(super) read_at: i64,
 }
@@ -116,7 +137,10 @@ impl TableEvent {
             let time = DateTime::parse_from_rfc3339(event.timestamp.as_str().unwrap_or_default());
             SnapshotMarker {
                 begin: order(&copy.position, copy.sequence.cast_unsigned()),
+                is_first: copy.sequence.cast_unsigned() == event.metadata.sequence,
                 is_end: copy.end,
+                is_keyed: copy.keyed,
+                replaces: copy.replaces,
                 read_at: time.map_or(record.timestamp, |it| it.timestamp_millis()),
             }
         };
@@ -129,7 +153,19 @@ impl TableEvent {
             is_truncate: event.kind == Kind::Truncate,
             has_key: record.key.as_ref().is_some_and(|key| !key.is_empty()),
             snapshot: event.metadata.copy.map(marker),
+            database: event.metadata.database,
+            published_at: record.timestamp,
         })
+    }
+
+    /// The stamp of the change as a document of its own.
+    pub(super) fn log_stamp(&self) -> Stamp {
+        Stamp {
+            table: self.table.log_name(),
+            order: self.order.clone(),
+            database: self.database.clone(),
+            ..Stamp::default()
+        }
     }
 }
 
@@ -142,14 +178,16 @@ struct Event<'a> {
     timestamp: Value,
     #[serde(borrow)]
     data: &'a RawValue,
-    metadata: Metadata,
+    #[serde(borrow)]
+    metadata: Metadata<'a>,
 }
 
 impl Event<'_> {
     fn check(&self) -> Result<()> {
         ensure!(
             (1..=MAX_ID_BYTES).contains(&self.stream.len())
-                && self.metadata.position.len() <= MAX_ID_BYTES,
+                && self.metadata.position.len() <= MAX_ID_BYTES
+                && (self.metadata.database.as_ref()).is_none_or(|it| it.len() <= MAX_ID_BYTES),
             "its stream or position is not from a database"
         );
         Ok(())
@@ -157,12 +195,15 @@ impl Event<'_> {
 }
 
 #[derive(Deserialize)]
-struct Metadata {
+struct Metadata<'a> {
     position: String,
     sequence: u64,
     #[serde(default)]
     unchanged: BTreeSet<String>,
     copy: Option<CopyField>,
+    database: Option<String>,
+    #[serde(borrow)]
+    columns: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -175,9 +216,11 @@ impl<'a> Change<'a> {
     /// Fails only if the record is invalid.
     pub(super) fn new(topic: &str, record: &'a MessageData, index: String) -> Result<Self> {
         let json = envelope::encode_value(topic, record)?;
-        let (stamp, effect) = match serde_json::from_str(&json) {
-            Ok(event) => from_change_event(event)?,
-            Err(_) => from_plain_value(record, &json)?,
+        let event: Option<Event> = serde_json::from_str(&json).ok();
+        let columns = event.as_ref().and_then(|it| it.metadata.columns);
+        let (stamp, effect) = match event {
+            Some(event) => from_change_event(event, record)?,
+            None => from_plain_value(record, &json)?,
         };
         let id = match (&effect, &record.key) {
             (Effect::Truncate, _) => String::new(),
@@ -191,6 +234,7 @@ impl<'a> Change<'a> {
             id,
             stamp,
             effect,
+            columns: columns.map(RawValue::to_owned),
         })
     }
 }
@@ -200,12 +244,13 @@ fn order(position: &str, sequence: u64) -> String {
     format!("{position} {sequence:020}")
 }
 
-fn from_change_event(event: Event) -> Result<(Stamp, Effect)> {
+fn from_change_event(event: Event, record: &MessageData) -> Result<(Stamp, Effect)> {
     event.check()?;
     let Metadata {
         position,
         sequence,
         unchanged,
+        database,
         ..
     } = event.metadata;
     let effect = match event.kind {
@@ -225,6 +270,8 @@ fn from_change_event(event: Event) -> Result<(Stamp, Effect)> {
             Effect::Upsert(_) => unchanged,
             Effect::Delete | Effect::Truncate => BTreeSet::new(),
         },
+        database,
+        published_at: Some(record.timestamp),
         ..Stamp::default()
     };
     Ok((stamp, effect))

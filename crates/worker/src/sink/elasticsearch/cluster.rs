@@ -48,7 +48,10 @@ impl Refusal {
     /// Whether the login lacks a privilege, or a gateway in front of the cluster does not pass such requests.
     pub(super) fn is_denial(&self) -> bool {
         match self.status {
-            StatusCode::FORBIDDEN => self.kind.as_deref() != Some("cluster_block_exception"),
+            // The cluster also answers 403 while it blocks writes or new indices, as when its disks are full.
+            StatusCode::FORBIDDEN => {
+                matches!(self.kind.as_deref(), None | Some("security_exception"))
+            }
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => self.kind.is_none(),
             _ => false,
         }

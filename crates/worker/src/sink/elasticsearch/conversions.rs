@@ -3,7 +3,7 @@
 //! An ingest pipeline cannot do that, because partial updates bypass it, and it never sees a column `_id`. An
 //! index asks for conversions in `_meta.rivven` of its mapping, so the documents of all others keep their form.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
@@ -22,6 +22,8 @@ struct Settings {
     convert_values: bool,
     rename: BTreeMap<String, String>,
 }
+
+pub(super) type ConversionsByIndex = HashMap<String, Conversions>;
 
 /// What one index asks for.
 #[derive(Default, PartialEq)]
@@ -52,6 +54,10 @@ impl Conversions {
             objects: converted(&["object", "nested", "flat_object", "flattened"]),
             rename: settings.rename,
         })
+    }
+
+    pub(super) fn field_of<'a>(&'a self, column: &'a str) -> &'a str {
+        self.rename.get(column).map_or(column, String::as_str)
     }
 
     /// Leaves alone what it cannot convert, so that the index rejects the document and names the field.

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use anyhow::Result;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::change::{Note, Table, TableEvent};
 use super::cluster::{Cluster, Refusal, Request};
 use super::mapping::Mapping;
 use super::notes::Notes;
+use super::queries::{self, has_any};
 use super::stamps::{self, STAMP, Stamp, deleted_index};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -41,18 +41,11 @@ impl Index {
     }
 }
 
-#[derive(Deserialize)]
-struct Counted {
-    count: u64,
-}
-
 #[derive(Default)]
 pub(super) struct Forms {
     known: Mutex<HashMap<String, Form>>,
     /// The indices that get a log only because the login lacks a privilege.
     denied: Mutex<BTreeSet<String>>,
-    /// The tables that are known to have the note [`Note::Keyless`].
-    keyless: Mutex<BTreeSet<Table>>,
 }
 
 impl Forms {
@@ -112,26 +105,6 @@ impl Forms {
         Ok(form)
     }
 
-    /// Whether a change in an index of rows becomes a document of its own. A change without a key does. So does
-    /// a truncate of a table that has such changes, because their readers need it.
-    pub(super) async fn is_logged(&self, cluster: &Cluster, event: &TableEvent) -> Result<bool> {
-        if event.has_key {
-            return Ok(false);
-        }
-        if !self.keyless.lock().contains(&event.table) {
-            let notes = Notes::read(cluster, &event.table).await?;
-            if notes.get(Note::Keyless).is_none() {
-                if event.is_truncate {
-                    return Ok(false);
-                }
-                // No truncate deletes a stamp without a table.
-                notes.put(Note::Keyless, &Stamp::default()).await?;
-            }
-            self.keyless.lock().insert(event.table.clone());
-        }
-        Ok(true)
-    }
-
     pub(super) fn warning(&self) -> Option<String> {
         let index = self.denied.lock().first()?.clone();
         Some(format!(
@@ -139,6 +112,41 @@ impl Forms {
             deleted_index(&index)
         ))
     }
+}
+
+/// Whether a change in an index of rows becomes a document of its own. A change without a key does. So does
+/// a truncate of a table that has such changes, because their readers need it.
+///
+/// `keyless` has the tables for which this round has found that out. It lasts no longer, because a table can get a key.
+pub(super) async fn is_logged(
+    cluster: &Cluster,
+    event: &TableEvent,
+    keyless: &mut BTreeSet<Table>,
+) -> Result<bool> {
+    if event.has_key {
+        return Ok(false);
+    }
+    if !keyless.contains(&event.table) {
+        let notes = Notes::read(cluster, &event.table).await?;
+        if notes.get(Note::Keyless).is_none() {
+            if event.is_truncate {
+                return Ok(false);
+            }
+            // No truncate deletes a stamp without a table.
+            notes.put(Note::Keyless, &Stamp::default()).await?;
+        }
+        // Otherwise the change would create a deleted index again, and its stamp would be mapped as text.
+        let index = &event.table.index;
+        if !Mapping::read(cluster, index)
+            .await?
+            .properties
+            .contains_key(STAMP)
+        {
+            stamps::prepare(cluster, index).await?;
+        }
+        keyless.insert(event.table.clone());
+    }
+    Ok(true)
 }
 
 /// Returns `None` if the index is missing or empty, and has never had rows.
@@ -154,16 +162,12 @@ async fn inspect(cluster: &Cluster, name: &str) -> Result<Option<Form>> {
     // The mapping alone proves nothing, because a template can give it to a log.
     if index.mappings.properties.contains_key(STAMP) {
         let has_stamp = json!({ "exists": { "field": format!("{STAMP}.order") } });
-        if has_any(cluster, name, has_stamp).await? || had_rows().await? {
+        if has_any(cluster, name, &has_stamp).await? || had_rows().await? {
             return Ok(Some(Form::Rows));
         }
     }
-    // A count sees only what was written before a refresh.
-    let refresh = [name, "_refresh"];
-    let IgnoredAny = cluster
-        .send(&Request::post(&refresh, &[], String::new()))
-        .await?;
-    let has_documents = has_any(cluster, name, json!({ "match_all": {} })).await?;
+    queries::refresh(cluster, name).await?;
+    let has_documents = has_any(cluster, name, &json!({ "match_all": {} })).await?;
     Ok(has_documents.then_some(Form::Log))
 }
 
@@ -176,12 +180,4 @@ async fn get(cluster: &Cluster, name: &str) -> Result<BTreeMap<String, Index>> {
     };
     let indices = cluster.send_expecting(&request, &[404]).await?;
     Ok(indices.unwrap_or_default())
-}
-
-async fn has_any(cluster: &Cluster, index: &str, query: Value) -> Result<bool> {
-    let path = [index, "_count"];
-    let body = json!({ "query": query }).to_string();
-    let request = Request::post(&path, &[("terminate_after", "1")], body);
-    let Counted { count } = cluster.send(&request).await?;
-    Ok(count > 0)
 }

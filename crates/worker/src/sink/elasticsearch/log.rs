@@ -12,8 +12,25 @@ use super::bulk::Action;
 use super::bulk::{self, Operation, Outcome};
 use super::cluster::Cluster;
 use super::index::Template;
+use super::stamps::{STAMP, Stamp};
 use crate::sink::destination::Batch;
 use crate::sink::envelope;
+
+/// A record that becomes a document of its own.
+pub(super) struct Logged<'a> {
+    pub(super) record: &'a MessageData,
+    /// Set for a table's change in an index of rows, so that it can be deleted once the table has a key.
+    pub(super) stamp: Option<Stamp>,
+}
+
+impl<'a> Logged<'a> {
+    pub(super) fn unstamped(record: &'a MessageData) -> Self {
+        Self {
+            record,
+            stamp: None,
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Log {
@@ -29,15 +46,15 @@ impl Log {
         cluster: &Cluster,
         template: &Template,
         batch: &Batch,
-        records: &[&MessageData],
+        records: &[Logged<'_>],
     ) -> Result<()> {
         let mut data_streams = self.data_streams.lock().await;
         let known = data_streams.clone();
         let mut writes = Vec::new();
-        for record in records {
-            match create(template, batch, record, &known) {
-                Ok(operation) => writes.push((*record, operation)),
-                Err(reason) => batch.delivery.reject(record, &reason),
+        for logged in records {
+            match create(template, batch, logged, &known) {
+                Ok(operation) => writes.push((logged.record, operation)),
+                Err(reason) => batch.delivery.reject(logged.record, &reason),
             }
         }
         let mut failure = None;
@@ -88,7 +105,7 @@ impl Log {
 pub(super) fn create(
     template: &Template,
     batch: &Batch,
-    record: &MessageData,
+    Logged { record, stamp }: &Logged<'_>,
     data_streams: &HashSet<String>,
 ) -> Result<Operation> {
     let topic = &batch.partition.topic;
@@ -96,6 +113,10 @@ pub(super) fn create(
     let index = template.name(topic, record)?;
     let mut source = envelope::encode_value(topic, record)?;
     ensure!(source.starts_with('{'), "its value is not a JSON object");
+    if let Some(stamp) = stamp {
+        let stamp = serde_json::to_string(stamp)?;
+        source.insert_str(1, &format!(r#""{STAMP}":{stamp},"#));
+    }
     if data_streams.contains(&index) {
         let fields: Option<HashMap<String, &RawValue>> = serde_json::from_str(&source).ok();
         let fields = fields.context("the name of a field is not valid Unicode")?;

@@ -4,19 +4,25 @@ mod bulk;
 mod change;
 mod cluster;
 mod conversions;
+mod ends;
+mod field_types;
 mod forms;
+mod gap;
 mod index;
 mod log;
 mod mapping;
 mod notes;
+mod queries;
 mod rejection;
+mod replacement;
 mod snapshots;
 mod stamps;
 mod state;
 mod table;
 mod truncate;
+mod unfinished;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +36,7 @@ use self::change::{Change, Effect, TableEvent};
 use self::cluster::{Cluster, Refusal, Request};
 use self::forms::Forms;
 use self::index::Template;
-use self::log::Log;
+use self::log::{Log, Logged};
 use self::snapshots::Snapshots;
 use self::stamps::Address;
 use self::table::Tables;
@@ -82,7 +88,7 @@ enum Rows {
 /// The records of one round of requests, by what is done with them.
 #[derive(Default)]
 struct Round<'a> {
-    logged: Vec<&'a MessageData>,
+    logged: Vec<Logged<'a>>,
     rows: Vec<&'a MessageData>,
     /// The CDC changes in indices of rows, including the logged ones.
     events: Vec<TableEvent>,
@@ -153,16 +159,17 @@ impl Elasticsearch {
         let event = |record| TableEvent::new(&self.index, topic, record);
         let mut round = Round::default();
         match &self.rows {
-            Rows::None => round.logged = records,
+            Rows::None => round.logged = records.into_iter().map(Logged::unstamped).collect(),
             Rows::All => {
                 round.events = records.iter().copied().filter_map(event).collect();
                 round.rows = records;
             }
             Rows::ByIndex(forms) => {
                 let mut keeps_rows = HashMap::new();
+                let mut keyless = BTreeSet::new();
                 for record in records {
                     let Some(event) = event(record) else {
-                        round.logged.push(record);
+                        round.logged.push(Logged::unstamped(record));
                         continue;
                     };
                     let index = &event.table.index;
@@ -170,14 +177,17 @@ impl Elasticsearch {
                         let answer = forms.keeps_rows(&self.cluster, index).await?;
                         keeps_rows.insert(index.clone(), answer);
                     }
-                    if !keeps_rows[index] || forms.is_logged(&self.cluster, &event).await? {
-                        round.logged.push(record);
+                    if !keeps_rows[index] {
+                        round.logged.push(Logged::unstamped(record));
+                        continue;
+                    }
+                    if forms::is_logged(&self.cluster, &event, &mut keyless).await? {
+                        let stamp = Some(event.log_stamp());
+                        round.logged.push(Logged { record, stamp });
                     } else {
                         round.rows.push(record);
                     }
-                    if keeps_rows[index] {
-                        round.events.push(event);
-                    }
+                    round.events.push(event);
                 }
             }
         }
@@ -215,12 +225,14 @@ impl Destination for Elasticsearch {
                 rows,
                 events,
             } = self.sort(topic, records).await?;
-            let _guard = self.snapshots.begin_write(cluster, topic, &events).await?;
+            let mut guard = self.snapshots.begin_write(cluster, &batch, &events).await?;
             if !logged.is_empty() {
                 self.log.write(cluster, index, &batch, &logged).await?;
             }
             if !rows.is_empty() {
-                self.tables.write(cluster, index, &batch, &rows).await?;
+                self.tables
+                    .write(cluster, index, &batch, &rows, &mut guard)
+                    .await?;
             }
         }
         Ok(())
@@ -241,7 +253,12 @@ impl Destination for Elasticsearch {
             }
             state::row(&change)
         } else {
-            let operation = log::create(&self.index, batch, suspect, &HashSet::new())?;
+            let operation = log::create(
+                &self.index,
+                batch,
+                &Logged::unstamped(suspect),
+                &HashSet::new(),
+            )?;
             Address {
                 index: operation.index,
                 id: operation.id,

@@ -4,8 +4,10 @@
 //! The end marker of a snapshot is in one partition only. A source publishes it once the broker has all other
 //! rows, so those lie before any end of a partition that is read after the marker. A restarted sink does not
 //! read the truncate and the marker again, so both are stored in notes before their batch is committed.
+//!
+//! The same writes and the same monitor keep the note of what is [`Unfinished`] for a table.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -16,13 +18,18 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::change::{Note, Table, TableEvent};
 use super::cluster::{Cluster, Request};
+use super::ends::Ends;
+use super::gap::Gap;
 use super::index::Template;
 use super::notes::Notes;
+use super::replacement::Replacement;
 use super::stamps::{STAMP, Stamp, deleted_index};
 use super::truncate;
-use crate::broker::{Broker, Partition};
+use super::unfinished::Unfinished;
+use crate::broker::Broker;
 use crate::context::Context;
-use crate::sink::entry::Entry;
+use crate::sink::destination::Batch;
+use crate::sink::entry::{Entry, StartOffset};
 use crate::status::StaleTable;
 
 /// A snapshot without a new row for this long is reported.
@@ -44,11 +51,16 @@ struct Markers<'a> {
     deferred: &'a str,
     ended: &'a str,
     active_at: Option<i64>,
+    /// A truncate or the first record of a snapshot, after which the partition has all that the table needs.
+    has_beginning: bool,
+    /// The newest end marker.
+    end: Option<&'a TableEvent>,
 }
 
 impl<'a> Markers<'a> {
     fn add(&mut self, event: &'a TableEvent) {
         let snapshot = event.snapshot.as_ref();
+        self.has_beginning |= event.is_truncate || snapshot.is_some_and(|it| it.is_first);
         if event.is_truncate {
             // A truncate that ends its snapshot stands for an empty table, so no row follows.
             let newest = match snapshot {
@@ -61,6 +73,7 @@ impl<'a> Markers<'a> {
             self.active_at = self.active_at.max(Some(marker.read_at));
             if marker.is_end {
                 self.ended = self.ended.max(marker.begin.as_str());
+                self.end = self.end.filter(|it| it.order > event.order).or(Some(event));
             }
         }
     }
@@ -91,15 +104,19 @@ impl Snapshot {
 /// The offsets that the sink must reach: the ends of a snapshot's partitions, read after `snapshot` was.
 struct Target {
     snapshot: Snapshot,
-    ends: HashMap<Partition, u64>,
+    ends: Ends,
     read_at: i64,
 }
 
-/// A table that may have a deferred truncate.
+/// A table that may have a deferred truncate, or anything else unfinished.
 #[derive(Default)]
 struct Waiting {
     target: Option<Target>,
     problem: Option<&'static str>,
+    /// The table's note as it was last read.
+    unfinished: Unfinished,
+    /// The ends of the partitions, read after `unfinished` was.
+    ends: Option<Ends>,
 }
 
 #[derive(Default)]
@@ -108,45 +125,75 @@ struct State {
     searched_at: Option<Instant>,
 }
 
+/// What the writes remember.
+#[derive(Default)]
+pub(super) struct Writes {
+    /// The tables with notes that the monitor may not know yet.
+    new: BTreeSet<Table>,
+    /// The tables that were checked for a [`Gap`].
+    seen: BTreeSet<Table>,
+}
+
+impl Writes {
+    /// Makes the monitor read the table's notes.
+    pub(super) fn watch(&mut self, table: &Table) {
+        self.new.insert(table.clone());
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Snapshots {
     /// Only the monitor locks this, so that a broker that does not answer cannot block a write.
     state: Mutex<State>,
-    /// The tables whose deferred truncate the monitor may not know yet. The caller of [`Self::begin_write`]
-    /// holds this lock while it writes rows, or an old row could be written after a truncate's deletion.
-    new: Mutex<BTreeSet<Table>>,
+    /// The caller of [`Self::begin_write`] holds this lock while it writes rows, or an old row could be written
+    /// after a truncate's deletion.
+    writes: Mutex<Writes>,
 }
 
 /// Keeps deferred truncates from being applied.
-pub(super) type WriteGuard<'a> = MutexGuard<'a, BTreeSet<Table>>;
+pub(super) type WriteGuard<'a> = MutexGuard<'a, Writes>;
 
 impl Snapshots {
     /// Applies or defers the truncates among `events`, and stores their end markers. It can be repeated.
     pub(super) async fn begin_write(
         &self,
         cluster: &Cluster,
-        topic: &str,
-        events: impl IntoIterator<Item = &TableEvent>,
+        batch: &Batch,
+        events: &[TableEvent],
     ) -> Result<WriteGuard<'_>> {
+        let topic = &batch.partition.topic;
+        let mut writes = self.writes.lock().await;
         let mut tables = BTreeMap::<_, Markers>::new();
+        let mut unseen = BTreeSet::new();
         for event in events {
-            if event.is_truncate || event.snapshot.is_some() {
+            // A log has no rows that could be missing.
+            let may_have_gap = !batch.expired.is_empty()
+                && (event.has_key || event.is_truncate)
+                && !writes.seen.contains(&event.table);
+            if may_have_gap {
+                unseen.insert(&event.table);
+            }
+            if event.is_truncate || event.snapshot.is_some() || may_have_gap {
                 tables.entry(&event.table).or_default().add(event);
             }
         }
-        let mut new = self.new.lock().await;
         for (table, markers) in tables {
             let notes = Notes::read(cluster, table).await?;
-            if store(&notes, topic, &markers).await? {
-                new.insert(table.clone());
+            let is_unseen = unseen.contains(table);
+            let unfinished = note_unfinished(&notes, batch, &markers, is_unseen).await?;
+            if store(&notes, topic, &markers).await? || !unfinished.is_empty() {
+                writes.watch(table);
+            }
+            if is_unseen {
+                writes.seen.insert(table.clone());
             }
             // This comes last, because it deletes the notes that it supersedes.
             truncate::apply(&notes, markers.truncate).await?;
         }
-        Ok(new)
+        Ok(writes)
     }
 
-    /// Applies the deferred truncates that are due. Returns the tables whose truncate is stuck.
+    /// Applies the deferred truncates that are due. Returns the tables that are stale.
     pub(super) async fn finish(
         &self,
         cluster: &Cluster,
@@ -166,23 +213,28 @@ impl Snapshots {
             state.add(found);
             state.searched_at = Some(Instant::now());
         }
-        state.add(std::mem::take(&mut *self.new.lock().await));
+        state.add(std::mem::take(&mut self.writes.lock().await.new));
         let mut broker = Broker::without_retries(context);
         let mut finished = Vec::new();
         for (table, waiting) in &mut state.waiting {
             let check = self.check(cluster, context, entry, &mut broker, table, waiting);
-            if check.await.map_err(log) == Ok(true) {
+            let is_truncated = check.await.map_err(log) == Ok(true);
+            if is_truncated {
+                waiting.problem = None;
+            }
+            let advance = self.advance(cluster, context, entry, &mut broker, table, waiting);
+            if advance.await.map_err(log) == Ok(true) && is_truncated {
                 finished.push(table.clone());
             }
         }
         state.waiting.retain(|table, _| !finished.contains(table));
-        let if_stuck = |(table, waiting): (&Table, &Waiting)| {
+        let if_stale = |(table, waiting): (&Table, &Waiting)| {
             Some(StaleTable {
                 table: table.name.clone(),
-                cause: waiting.problem?.to_owned(),
+                cause: waiting.problem.or(waiting.unfinished.cause())?.to_owned(),
             })
         };
-        state.waiting.iter().filter_map(if_stuck).collect()
+        state.waiting.iter().filter_map(if_stale).collect()
     }
 
     /// Returns true if the table has no deferred truncate any more.
@@ -206,12 +258,16 @@ impl Snapshots {
             }
             None => Target::read(broker, snapshot).await?,
         };
-        if !target.is_passed(broker, &entry.consumer_group).await? {
+        if !target
+            .ends
+            .are_passed(broker, &entry.consumer_group)
+            .await?
+        {
             waiting.target = Some(target);
             return Ok(false);
         }
         let snapshot = target.snapshot;
-        let _no_writes = self.new.lock().await;
+        let _no_writes = self.writes.lock().await;
         let notes = Notes::read(cluster, table).await?;
         // The records up to the target can have brought more rows, the end or a later truncate.
         if Snapshot::new(&notes).as_ref() != Some(&snapshot) {
@@ -233,6 +289,51 @@ impl Snapshots {
         })?;
         Ok(true)
     }
+
+    /// Returns true if nothing else is unfinished for the table.
+    async fn advance(
+        &self,
+        cluster: &Cluster,
+        context: &Context,
+        entry: &Entry,
+        broker: &mut Broker,
+        table: &Table,
+        waiting: &mut Waiting,
+    ) -> Result<bool> {
+        let notes = Notes::read(cluster, table).await?;
+        let mut unfinished = Unfinished::of(&notes);
+        if unfinished != waiting.unfinished {
+            waiting.unfinished = unfinished.clone();
+            waiting.ends = None;
+        }
+        let Some(topic) = notes.get(Note::Unfinished).and_then(|it| it.topic.as_ref()) else {
+            return Ok(true);
+        };
+        if unfinished.depends_on_other_partitions() {
+            let ends = match &mut waiting.ends {
+                Some(ends) => ends,
+                unread => unread.insert(Ends::read(broker, topic).await?),
+            };
+            if !ends.are_passed(broker, &entry.consumer_group).await? {
+                return Ok(false);
+            }
+        }
+        let _no_writes = self.writes.lock().await;
+        let notes = Notes::read(cluster, table).await?;
+        // The records up to the ends can have brought a truncate or another snapshot.
+        if Unfinished::of(&notes) != unfinished {
+            return Ok(false);
+        }
+        let starts_at_earliest = matches!(entry.start_offset, StartOffset::Earliest);
+        let advanced = unfinished.advance(&notes, starts_at_earliest).await;
+        advanced.inspect_err(|error| {
+            context.status.error(error);
+            waiting.problem = Some(NOT_DELETED);
+        })?;
+        unfinished.store(&notes, topic).await?;
+        waiting.unfinished = unfinished;
+        Ok(waiting.unfinished.is_empty())
+    }
 }
 
 impl State {
@@ -246,32 +347,39 @@ impl State {
 impl Target {
     async fn read(broker: &mut Broker, snapshot: Snapshot) -> Result<Self> {
         let read_at = Utc::now().timestamp_millis();
-        let mut ends = HashMap::new();
-        let topic = [snapshot.topic.clone()].into();
-        for partition in broker.partitions_of(&topic).await? {
-            let end = broker.bounds(&partition).await?.end;
-            ends.insert(partition, end);
-        }
         Ok(Self {
+            ends: Ends::read(broker, &snapshot.topic).await?,
             snapshot,
-            ends,
             read_at,
         })
     }
+}
 
-    /// Whether the group has delivered every record before the ends.
-    async fn is_passed(&self, broker: &mut Broker, group: &str) -> Result<bool> {
-        for (partition, end) in &self.ends {
-            let bounds = broker.bounds(partition).await?;
-            let committed = broker.committed(group, partition).await?;
-            // Retention can move the start past the group's offset, and a restore can move the end back.
-            if committed.unwrap_or(0).max(bounds.start) < bounds.end.min(*end) {
-                tracing::debug!("a deferred truncate waits for {partition}");
-                return Ok(false);
-            }
-        }
-        Ok(true)
+/// Updates what is unfinished for a table, and returns it. `is_unseen`: this run has had no record of it before.
+async fn note_unfinished(
+    notes: &Notes<'_>,
+    batch: &Batch,
+    markers: &Markers<'_>,
+    is_unseen: bool,
+) -> Result<Unfinished> {
+    let mut unfinished = Unfinished::of(notes);
+    if is_unseen && unfinished.gap.is_none() {
+        unfinished.gap = Gap::find(notes, &batch.expired).await?;
     }
+    if markers.has_beginning
+        && let Some(gap) = &mut unfinished.gap
+    {
+        gap.partitions.remove(&batch.partition.index);
+    }
+    let has_whole_topic = batch.expired.is_empty();
+    if let Some(new) = markers.end.and_then(|it| Replacement::new(it, has_whole_topic))
+        // The end of an earlier snapshot can come late, through another partition.
+        && (unfinished.replacement.as_ref()).is_none_or(|old| old.is_applied || old.end < new.end)
+    {
+        unfinished.replacement = Some(new);
+    }
+    unfinished.store(notes, &batch.partition.topic).await?;
+    Ok(unfinished)
 }
 
 /// Updates the notes of a table's snapshot. Returns whether the table may have a deferred truncate.
@@ -300,7 +408,7 @@ async fn store(notes: &Notes<'_>, topic: &str, markers: &Markers<'_>) -> Result<
     Ok(true)
 }
 
-/// The tables of this sink that have a deferred truncate. A sink that keeps only logs finds none.
+/// The tables of this sink with notes for the monitor. A sink that keeps only logs finds none.
 async fn search(cluster: &Cluster, template: &Template, entry: &Entry) -> Result<Vec<Table>> {
     const NO_INDEX: [u16; 2] = [403, 404];
     let indices = deleted_index(&template.pattern());

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use anyhow::{Context, Result, bail, ensure};
+use reqwest::StatusCode;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use serde_json::{Value, json};
 use super::bulk::Version;
 use super::cluster::{Cluster, Request};
 use super::mapping::Mapping;
+use super::unfinished::Unfinished;
 use crate::json_array::serialize_as_array;
 
 /// The field of a document that holds its [`Stamp`].
@@ -17,12 +19,17 @@ pub(super) const STAMP: &str = "_rivven";
 /// Keeps a request far below any limit on its size.
 const DOCUMENTS_PER_READ: usize = 1000;
 const DELETED_PREFIX: &str = "rivven-deleted-";
+/// The fields of a stamp that must be keywords.
+const KEYWORDS: [&str; 4] = ["table", "order", "missing", "kept"];
+/// A field of the stamp that no document has. It marks the mapping of an index that the sink has created. The
+/// mapping's `_meta` would not do, because it would replace that of a template.
+const CREATED: &str = "typed_by_sink";
 
 /// Empty lists are written too, because an update keeps the fields that it does not name.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Stamp {
-    /// Empty unless the record is from a table.
+    /// Empty unless the record is from a table. A logged change has the table's `log_name`.
     pub(super) table: String,
     /// A sort key: later changes of a row have greater values, compared as bytes.
     pub(super) order: String,
@@ -30,12 +37,21 @@ pub(super) struct Stamp {
     pub(super) missing: BTreeSet<String>,
     /// The columns whose values come from an earlier change, each with the `order` of that change.
     pub(super) kept: Vec<KeptColumn>,
-    /// Only in the note of a deferred truncate: the topic of its snapshot.
+    /// The `metadata.database` of the change. Stored documents may lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) database: Option<String>,
+    /// When the broker stored the change, in milliseconds. Stored documents may lack it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) published_at: Option<i64>,
+    /// Only in the notes that a restarted sink must find: the table's topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) topic: Option<String>,
-    /// Only in that note: about when the source last read a row of the snapshot, in milliseconds.
+    /// Only in the note of a deferred truncate: about when the source last read a row of the snapshot, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) active_at: Option<i64>,
+    /// Only in the note of that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) unfinished: Option<Box<Unfinished>>,
 }
 
 impl Stamp {
@@ -107,19 +123,31 @@ pub(super) fn deleted_index(index: &str) -> String {
 /// Creates an index, or adds the stamp to its mapping: a truncate cannot compare analyzed text.
 pub(super) async fn prepare(cluster: &Cluster, index: &str) -> Result<()> {
     let keyword = json!({ "type": "keyword" });
-    let mut fields =
-        json!({ "table": keyword, "order": keyword, "missing": keyword, "kept": keyword });
+    let mut required = Value::from_iter(KEYWORDS.map(|name| (name, keyword.clone())));
     if index.starts_with(DELETED_PREFIX) {
-        fields["topic"] = keyword.clone();
-        fields["active_at"] = keyword;
+        required["topic"] = keyword.clone();
+        required["active_at"] = keyword.clone();
+        required["unfinished"] = json!({ "type": "object", "enabled": false });
     }
-    let mut mapping = json!({ "properties": { STAMP: { "properties": fields } } });
+    let mut all = required.clone();
+    all["database"] = keyword.clone();
+    all["published_at"] = json!({ "type": "long" });
+    let mapping = |fields: &Value| json!({ "properties": { STAMP: { "properties": fields } } });
     let prepared = async {
         let path = [index, "_mapping"];
-        let request = Request::put(&path, &mapping);
-        if let Ok(IgnoredAny) = cluster.send_expecting(&request, &[404]).await? {
-            return Ok(IgnoredAny);
+        let request = Request::put(&path, &mapping(&all));
+        match cluster.send_expecting(&request, &[400, 404]).await? {
+            Ok(IgnoredAny) => return Ok(IgnoredAny),
+            // A reindex has given the other fields their default mapping, with which the queries work too.
+            Err(StatusCode::BAD_REQUEST) => {
+                return cluster
+                    .send(&Request::put(&path, &mapping(&required)))
+                    .await;
+            }
+            Err(_) => {}
         }
+        all[CREATED] = keyword;
+        let mut mapping = mapping(&all);
         // Otherwise the first text that looks like a date makes its column refuse all other text.
         mapping["date_detection"] = false.into();
         let settings = json!({ "mappings": mapping });
@@ -136,11 +164,18 @@ pub(super) async fn prepare(cluster: &Cluster, index: &str) -> Result<()> {
     )))
 }
 
+pub(super) fn is_created_by_sink(mapping: &Mapping) -> bool {
+    let stamp = mapping.properties.get(STAMP);
+    stamp.is_some_and(|it| it.properties.contains_key(CREATED))
+}
+
 /// Fails if the index has given the stamp other types, which no request can change.
 fn check_mapping(mapping: &Mapping, index: &str) -> Result<()> {
     let stamp = mapping.properties.get(STAMP);
     let mut fields = stamp.into_iter().flat_map(|it| &it.properties);
-    if let Some((name, field)) = fields.find(|(_, field)| field.kind() != "keyword") {
+    if let Some((name, field)) =
+        fields.find(|(name, field)| KEYWORDS.contains(&name.as_str()) && field.kind() != "keyword")
+    {
         bail!(
             "the mapping of the index {index} has {STAMP}.{name} as {}, as after a reindex without a template: reindex into an index that maps table, order, missing and kept of {STAMP} as keyword",
             field.kind()

@@ -1,7 +1,7 @@
 //! Keeps one document for each key. A change is written only if it is newer than what the index has,
 //! so repeats, replays and the order of partitions do not matter.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use anyhow::{Result, bail, ensure};
 use rivven_protocol::MessageData;
@@ -10,13 +10,15 @@ use tokio::sync::Mutex;
 use super::bulk::{self, Operation, Outcome};
 use super::change::{Change, Effect};
 use super::cluster::Cluster;
-use super::conversions::Conversions;
+use super::conversions::{Conversions, ConversionsByIndex};
+use super::field_types::FieldTypes;
 use super::index::Template;
+use super::notes::Notes;
+use super::snapshots::WriteGuard;
 use super::stamps::{self, Address};
 use super::state::{State, addresses, row};
+use super::unfinished::Unfinished;
 use crate::sink::destination::Batch;
-
-type ConversionsByIndex = HashMap<String, Conversions>;
 
 #[derive(Default)]
 pub(super) struct Tables {
@@ -24,6 +26,7 @@ pub(super) struct Tables {
     prepared: Mutex<HashSet<String>>,
     /// The conversions that each index asked for when its mapping was last read.
     conversions: Mutex<ConversionsByIndex>,
+    field_types: Mutex<FieldTypes>,
 }
 
 /// The operations that apply one change.
@@ -44,6 +47,7 @@ impl Tables {
         template: &Template,
         batch: &Batch,
         records: &[&MessageData],
+        guard: &mut WriteGuard<'_>,
     ) -> Result<()> {
         let topic = &batch.partition.topic;
         let delivery = &batch.delivery;
@@ -60,6 +64,8 @@ impl Tables {
         let state = self.read(cluster, &changes).await?;
         let mut conversions = self.conversions.lock().await;
         convert(cluster, &mut conversions, &mut changes).await?;
+        self.map_fields(cluster, topic, &conversions, &changes, guard)
+            .await?;
         let mut keys: BTreeMap<Address, Vec<&Change>> = BTreeMap::new();
         for change in &changes {
             if state.is_applied(change) {
@@ -103,6 +109,31 @@ impl Tables {
         Ok(())
     }
 
+    /// Maps the fields of new columns, and notes the tables whose types conflict.
+    async fn map_fields(
+        &self,
+        cluster: &Cluster,
+        topic: &str,
+        conversions: &ConversionsByIndex,
+        changes: &[Change<'_>],
+        guard: &mut WriteGuard<'_>,
+    ) -> Result<()> {
+        let mut field_types = self.field_types.lock().await;
+        for fit in field_types.map(cluster, conversions, changes).await? {
+            let notes = Notes::read(cluster, &fit.table).await?;
+            let unfinished = Unfinished {
+                type_conflict: fit.conflict.clone(),
+                ..Unfinished::of(&notes)
+            };
+            unfinished.store(&notes, topic).await?;
+            if !unfinished.is_empty() {
+                guard.watch(&fit.table);
+            }
+            field_types.remember(fit);
+        }
+        Ok(())
+    }
+
     /// Reads the stamps that these changes depend on, and first creates the indices that are new.
     async fn read(&self, cluster: &Cluster, changes: &[Change<'_>]) -> Result<State> {
         let addresses = addresses(changes);
@@ -117,6 +148,7 @@ impl Tables {
         if let Some(index) = found.missing_index {
             prepared.remove(&index);
             self.conversions.lock().await.remove(&index);
+            self.field_types.lock().await.forget(&index);
             bail!(
                 "the index {index} was deleted, so the sink creates it again without the earlier rows: copy the tables again"
             );

@@ -5,12 +5,31 @@ use serde_json::{Value, json};
 
 use super::Servers;
 use super::tables::{change, record};
+use crate::support::worker::Worker;
 use crate::trimming::from_file;
 
 pub(super) async fn all(servers: &Servers) {
     each_index_keeps_its_form(servers).await;
     records_without_a_key_are_logged_beside_rows(servers).await;
     the_name_of_an_index_is_trimmed_unless_it_exists(servers).await;
+    a_block_on_new_indices_makes_no_log(servers).await;
+}
+
+async fn a_block_on_new_indices_makes_no_log(servers: &Servers) {
+    let block = |value: Value| {
+        let settings = json!({ "persistent": { "cluster.blocks.create_index": value } });
+        servers.put("_cluster/settings", settings)
+    };
+    servers.put("blocked", json!({})).await;
+    block(json!(true)).await;
+    servers.publish("blocked", 0, changes(1)).await;
+    let worker = Worker::sink(&servers.broker, &servers.sink("blocked", "blocked"));
+    worker
+        .assert_error("out", "unhealthy", "index_create_block_exception")
+        .await;
+    block(Value::Null).await;
+    servers.broker.drained("blocked", "blocked").await;
+    assert_eq!(servers.ids("blocked").await, "2");
 }
 
 /// Four changes that leave one row.

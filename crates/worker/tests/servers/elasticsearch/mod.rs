@@ -7,6 +7,7 @@ mod mappings;
 mod snapshots;
 mod stored;
 mod tables;
+mod whole_tables;
 
 use std::collections::BTreeMap;
 
@@ -47,6 +48,15 @@ impl Servers {
 
     async fn put(&self, path: &str, body: Value) {
         self.call(Method::PUT, path, &body).await;
+    }
+
+    /// Writes a document as another writer would.
+    async fn store(&self, index: &str, id: &str, document: &Value) {
+        let action = json!({ "index": { "_index": index, "_id": id } });
+        let request = client().post(format!("{}/_bulk", self.url));
+        let request = request.header("content-type", "application/x-ndjson");
+        let response = request.body(format!("{action}\n{document}\n")).send().await;
+        assert!(response.unwrap().status().is_success());
     }
 
     /// The documents of an index by ID.
@@ -116,6 +126,11 @@ async fn the_old_rows_stay_searchable_until_a_snapshot_is_complete() {
     snapshots::all(&Servers::with_stand_in().await).await;
 }
 
+#[tokio::test]
+async fn an_index_equals_its_tables_after_a_snapshot_or_the_sink_reports_them() {
+    whole_tables::all(&Servers::with_stand_in().await).await;
+}
+
 mod long {
     use super::*;
 
@@ -132,6 +147,8 @@ mod long {
             tables::all(&servers).await;
             forms::all(&servers).await;
             snapshots::all(&servers).await;
+            whole_tables::all(&servers).await;
+            whole_tables::ranges_compare_numbers_and_times(&servers).await;
         }
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn truncate(table: &str, number: u64) -> BatchRecord {
     change("truncate", table, &json!({}), number)
 }
 
-fn edit(mut record: BatchRecord, edit: impl FnOnce(&mut Value)) -> BatchRecord {
+pub(super) fn edit(mut record: BatchRecord, edit: impl FnOnce(&mut Value)) -> BatchRecord {
     let mut event: Value = serde_json::from_slice(&record.value).unwrap();
     edit(&mut event);
     record.value = event.to_string().into();

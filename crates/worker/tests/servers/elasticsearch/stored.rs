@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 use super::Servers;
 use super::snapshots::{insert, marked, truncate};
-use crate::support::process::client;
 
 async fn upload(servers: &Servers) {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/0.2.0-search.json");
@@ -26,10 +25,7 @@ async fn upload(servers: &Servers) {
         let mappings = json!({ "mappings": { "properties": { "_rivven": {} } } });
         servers.put(&index, mappings).await;
         for (id, document) in documents {
-            let action = json!({ "index": { "_index": index, "_id": id } });
-            let request = client().post(format!("{}/_bulk", servers.url));
-            let response = request.body(format!("{action}\n{document}\n")).send().await;
-            assert!(response.unwrap().status().is_success());
+            servers.store(&index, &id, &document).await;
         }
     }
 }

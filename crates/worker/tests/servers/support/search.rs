@@ -18,7 +18,8 @@ struct Index {
     visible: BTreeMap<String, (u64, Value)>,
     /// Whether each field is an object, as its first value was.
     fields: HashMap<String, bool>,
-    maps_stamp: bool,
+    /// The explicit mapping.
+    mapping: Value,
     settings: Value,
 }
 
@@ -26,7 +27,10 @@ struct Index {
 struct Cluster {
     indices: BTreeMap<String, Index>,
     pipelines: HashSet<String>,
+    /// The mappings of the index templates, by their first pattern.
+    templates: BTreeMap<String, Value>,
     is_full: bool,
+    blocks_new_indices: bool,
     version: u64,
 }
 
@@ -45,6 +49,66 @@ fn error(status: u16, kind: &str, reason: &str) -> Value {
     json!({ "status": status, "error": { "type": kind, "reason": reason } })
 }
 
+fn merge(mapping: &mut Value, new: &Value) {
+    match new {
+        Value::Object(fields) if mapping.is_object() => {
+            for (name, field) in fields {
+                merge(&mut mapping[name], field);
+            }
+        }
+        Value::Null => {}
+        _ => *mapping = new.clone(),
+    }
+}
+
+/// Evaluates the kinds of queries that the sink sends. No query finds every document.
+fn is_found(query: &Value, source: &Value) -> bool {
+    let Some((kind, body)) = query.as_object().and_then(|it| it.iter().next()) else {
+        return true;
+    };
+    let field = |name: &str| {
+        source.pointer(&format!(
+            "/{}",
+            name.trim_end_matches(".keyword").replace('.', "/")
+        ))
+    };
+    let results = |clause| {
+        let queries = body
+            .get(clause)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        queries.map(|it| is_found(it, source))
+    };
+    let mut conditions = body.as_object().unwrap().iter();
+    match kind.as_str() {
+        "match_all" => true,
+        "exists" => field(body["field"].as_str().unwrap()).is_some(),
+        "term" => conditions.all(|(name, value)| field(name) == Some(value)),
+        "range" => {
+            conditions.all(|(name, bounds)| field(name).is_some_and(|it| is_within(it, bounds)))
+        }
+        "bool" => {
+            results("filter").all(|it| it)
+                && !results("must_not").any(|it| it)
+                && (body["should"].is_null() || results("should").any(|it| it))
+        }
+        _ => panic!("{query}"),
+    }
+}
+
+fn is_within(value: &Value, bounds: &Value) -> bool {
+    bounds.as_object().unwrap().iter().all(|(operator, bound)| {
+        let order = (value.as_i64(), value.as_str()).cmp(&(bound.as_i64(), bound.as_str()));
+        match operator.as_str() {
+            "lt" => order.is_lt(),
+            "lte" => order.is_le(),
+            "gt" => order.is_gt(),
+            _ => panic!("{operator}"),
+        }
+    })
+}
+
 impl Cluster {
     fn answer(&mut self, request: &Request<String>) -> (u16, Value) {
         if request.body().len() > MAX_REQUEST_BYTES {
@@ -56,10 +120,15 @@ impl Cluster {
         match path[..] {
             ["_bulk"] => return (200, self.bulk(request.body())),
             ["_mget"] => return (200, self.get(&body)),
-            ["_index_template", _] => {}
+            ["_index_template", _] => {
+                let pattern = body["index_patterns"][0].as_str().unwrap().to_owned();
+                self.templates
+                    .insert(pattern, body["template"]["mappings"].clone());
+            }
             ["_ingest", "pipeline", name] => drop(self.pipelines.insert(name.to_owned())),
             ["_cluster", "settings"] => {
                 self.is_full = body["persistent"]["cluster.max_shards_per_node"] == 1;
+                self.blocks_new_indices = body["persistent"]["cluster.blocks.create_index"] == true;
             }
             [name, ..] if name.contains("denied") => {
                 return (403, error(403, "security_exception", name));
@@ -74,14 +143,24 @@ impl Cluster {
                 return (400, error(400, "illegal_argument_exception", name));
             }
             [name] if request.method() == "DELETE" => drop(self.indices.remove(name)),
+            [name] if self.blocks_new_indices => {
+                return (403, error(403, "index_create_block_exception", name));
+            }
             [name] => {
                 let index = self.indices.entry(name.to_owned()).or_default();
-                index.maps_stamp = body["mappings"]["properties"]["_rivven"].is_object();
+                let templates = self.templates.iter().filter(|(it, _)| matches(it, name));
+                index.mapping = json!({});
+                for mapping in templates.map(|(_, it)| it).chain([&body["mappings"]]) {
+                    merge(&mut index.mapping, mapping);
+                }
                 index.settings = body["settings"].clone();
             }
             [pattern, "_mapping"] if request.method() == "GET" => {
-                let names = self.indices.keys().filter(|name| matches(pattern, name));
-                let mappings = names.map(|name| (name.clone(), json!({ "mappings": {} })));
+                let found = self
+                    .indices
+                    .iter()
+                    .filter(|(name, _)| matches(pattern, name));
+                let mappings = found.map(|(name, index)| (name.clone(), index.describe(name)));
                 return (200, mappings.collect());
             }
             [pattern, action] if pattern.contains('*') => {
@@ -184,41 +263,31 @@ impl Cluster {
 impl Index {
     fn describe(&self, name: &str) -> Value {
         let mut index = json!({ "mappings": {}, "settings": {} });
-        if self.maps_stamp {
-            index["mappings"] = json!({ "properties": { "_rivven": {} } });
-        }
+        merge(&mut index["mappings"], &self.mapping);
         if name.starts_with("logs-") {
             index["data_stream"] = json!(name);
         }
         index
     }
 
-    /// The documents that a query for all documents, or for a field, finds.
     fn find(&self, body: &Value) -> Vec<Value> {
-        let field = body["query"]["exists"]["field"].as_str();
-        let pointer = field.map(|it| format!("/{}", it.replace('.', "/")));
         let hits = self.visible.iter();
-        hits.filter(|(_, (_, source))| source.pointer(pointer.as_deref().unwrap_or("")).is_some())
+        hits.filter(|(_, (_, source))| is_found(&body["query"], source))
             .map(|(id, (_, source))| json!({ "_id": id, "_source": source }))
             .collect()
     }
 
     fn act(&mut self, action: &str, body: Value) -> Value {
         match action {
-            "_mapping" => self.maps_stamp = true,
+            "_mapping" => merge(&mut self.mapping, &body),
             "_settings" => self.settings = body,
             "_refresh" => self.visible = self.documents.clone(),
             "_search" => return json!({ "hits": { "hits": self.find(&body) } }),
             "_count" => return json!({ "count": self.find(&body).len() }),
             "_delete_by_query" => {
-                assert!(self.maps_stamp);
-                let filter = &body["query"]["bool"]["filter"];
-                let is_older = |(_, (_, source)): &(_, &(_, Value))| {
-                    let stamp = &source["_rivven"];
-                    stamp["table"] == filter[0]["term"]["_rivven.table"]
-                        && stamp["order"].as_str()
-                            < filter[1]["range"]["_rivven.order"]["lt"].as_str()
-                };
+                assert!(self.mapping["properties"]["_rivven"].is_object());
+                let is_older =
+                    |(_, (_, source)): &(_, &(_, Value))| is_found(&body["query"], source);
                 // Process few documents per request, to simulate a large table.
                 let found: Vec<_> = self.visible.iter().filter(is_older).take(3).collect();
                 self.documents

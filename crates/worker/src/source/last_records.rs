@@ -133,7 +133,7 @@ impl LastRecords {
         std::mem::take(&mut self.deleted)
     }
 
-    fn topics(&self) -> BTreeSet<String> {
+    pub(crate) fn topics(&self) -> BTreeSet<String> {
         let unchecked = self.unchecked.keys().map(|it| &it.topic);
         self.checked.keys().chain(unchecked).cloned().collect()
     }
@@ -197,6 +197,23 @@ impl LastRecords {
                 return result;
             }
         }
+    }
+
+    /// Returns a partition of these topics that begins after the source's last record. That is a loss only in a
+    /// topic that was missing, and otherwise expiry.
+    pub(crate) async fn find_emptied(
+        &self,
+        broker: &mut Broker,
+        topics: &BTreeSet<String>,
+    ) -> Result<Option<Partition>> {
+        for partition in broker.partitions_of(&(topics & &self.topics())).await? {
+            if let Some(id) = self.id(&partition)
+                && id.offset < broker.bounds(&partition).await?.start
+            {
+                return Ok(Some(partition));
+            }
+        }
+        Ok(None)
     }
 
     async fn check_partitions(

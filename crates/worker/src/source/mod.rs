@@ -36,6 +36,7 @@ use anyhow::{Result, bail};
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::checkpoint::SinkGroups;
 use self::publisher::{Order, Target, TopicConfig};
 use crate::broker::check_topic_name;
 use crate::config::parse;
@@ -49,6 +50,8 @@ struct Entry {
     #[serde(default)]
     topic_config: TopicConfig,
     #[serde(default)]
+    copy_for_groups: SinkGroups,
+    #[serde(default)]
     config: Value,
 }
 
@@ -57,6 +60,7 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
         connector,
         topic,
         topic_config,
+        copy_for_groups,
         mut config,
     } = parse(entry)?;
     check_topic_name(&topic)?;
@@ -66,6 +70,7 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
     let mut target = Target {
         topic,
         config: topic_config,
+        sink_groups: copy_for_groups,
         ordering: serde_json::from_value(ordering.unwrap_or_else(|| "partition".into()))
             .map_err(|_| anyhow::anyhow!("invalid setting ordering: expected partition or row"))?,
     };

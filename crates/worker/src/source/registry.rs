@@ -26,6 +26,7 @@ use crate::status::{CopyProgress, StaleTable};
 const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
 const DESELECTED: &str = "the settings no longer select it (a list of tables replaces whole schemas): select it again, or name it in exclude_tables";
 const WITHHELD: &str = "the source had no history of its masks, and so withheld dropped and renamed columns from older changes";
+const SKIPPED: &str = "the table or its key was dropped or renamed before the source could check that no column was computed from a hidden one; if its rows still exist, they get a copy";
 const DROPPED: &str = "it was dropped, renamed or unpublished, and readers keep its last rows: bring it back, or name it in exclude_tables";
 
 /// What keeps tables from being captured, by their `stream` names.
@@ -72,6 +73,8 @@ pub(crate) struct TableRegistry<'a> {
     /// The tables whose copy must begin again, so that rows already read must not be published. The copier
     /// clears this set.
     pub(crate) restarted: BTreeSet<String>,
+    /// The tables whose skipped changes were reported, so that each is reported once.
+    skipped: BTreeSet<String>,
 }
 
 impl<'a> TableRegistry<'a> {
@@ -87,6 +90,7 @@ impl<'a> TableRegistry<'a> {
             schema_history: SchemaHistory::default(),
             has_types: source.has_types(None),
             restarted: BTreeSet::new(),
+            skipped: BTreeSet::new(),
         }
     }
 
@@ -344,6 +348,16 @@ impl<'a> TableRegistry<'a> {
         self.schema_history.note_catalog(rule, columns);
     }
 
+    /// Reports a change that is skipped because it may have hidden values. Its table is usually gone, and so is
+    /// neither copied nor listed as stale.
+    pub(crate) fn report_skipped(&mut self, table: &str) {
+        if !self.schema_history.is_lost() && !self.skipped.contains(table) {
+            self.skipped.insert(table.to_owned());
+            let error = anyhow!("changes of {table} were skipped, because {SKIPPED}");
+            self.context.status.error(&error);
+        }
+    }
+
     /// Call this when the stream has caught up. Returns whether columns were withheld until now because the
     /// schema history was lost, so that cached rules are outdated.
     pub(crate) fn end_lost_history(&mut self) -> bool {
@@ -447,6 +461,7 @@ impl<'a> TableRegistry<'a> {
     /// Forgets a table that the database no longer has.
     pub(crate) fn forget(&mut self, table: &str) {
         self.schema_history.forget(table);
+        self.skipped.remove(table);
         self.set(table, TableState::Uncopied);
         self.restarted.insert(table.to_owned());
         if self

@@ -9,6 +9,9 @@
 //! If another column takes the name `email`, the rule still matches. MySQL's log shows such a rename. With
 //! PostgreSQL, the source recognizes the column by its number in the catalog, or by its place in a change.
 //!
+//! A generated column can reveal a hidden one, and the log does not say which columns are generated. So a change
+//! with a hidden column has only those other columns that the catalog shows, or has shown as ordinary.
+//!
 //! After an edit of the settings, the old rule also stays in force until the stream has passed the edit. A
 //! source that has lost this history publishes only today's columns until it has caught up.
 
@@ -32,6 +35,10 @@ pub(crate) type Columns = BTreeMap<String, Option<ColumnId>>;
 
 pub(crate) fn without_ids(names: &[String]) -> Columns {
     names.iter().map(|name| (name.clone(), None)).collect()
+}
+
+fn table_oid(columns: &Columns) -> Option<u32> {
+    columns.values().flatten().map(|id| id.table).next()
 }
 
 /// The configured rule, tightened by what earlier rules hide of a change's columns.
@@ -66,6 +73,15 @@ pub(crate) struct UnsentColumn {
     pub(crate) inputs: BTreeSet<String>,
 }
 
+/// Columns that the catalog has shown as not generated.
+#[derive(Clone, Serialize, Deserialize)]
+struct OrdinaryColumns {
+    /// The OID of their table in PostgreSQL, where the catalog can show its successor before the stream does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    oid: Option<u32>,
+    names: BTreeSet<String>,
+}
+
 /// The columns that come before this one, if they have numbers.
 fn preceding(name: &str, columns: &Columns) -> Option<BTreeSet<String>> {
     let own = (*columns.get(name)?)?.number;
@@ -92,6 +108,9 @@ struct TableHistory {
     /// A dropped column stays listed, because waiting changes may have it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     unsent: BTreeMap<String, UnsentColumn>,
+    /// A dropped column stays listed here too, until the stream has passed the drop.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ordinary: Vec<OrdinaryColumns>,
     /// Columns that the present rule shows, but that some changes lack. If the table has one later, it needs
     /// a copy.
     withheld: BTreeSet<String>,
@@ -361,6 +380,11 @@ impl SchemaHistory {
         self.lost_history.as_mut().filter(|it| !it.is_passed)
     }
 
+    /// Whether columns are withheld because the history is lost, which [`Self::end_lost_history`] reports.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.lost_history.as_ref().is_some_and(|it| !it.is_passed)
+    }
+
     /// Notes that the stream has passed all changes from before the start. If the history was lost, returns
     /// the tables of which values were withheld meanwhile.
     pub(crate) fn end_lost_history(&mut self) -> Option<Vec<String>> {
@@ -464,13 +488,24 @@ impl SchemaHistory {
         moved
     }
 
-    /// Whether a column that only the log still has may have been computed from a hidden one, because the
-    /// catalog has never shown it. Ask before [`Self::effective_rule`] notes the column.
-    pub(crate) fn may_be_computed(&self, table: &str, column: &str) -> bool {
-        self.table(table).is_some_and(|history| {
-            let mut hidden = history.hidden.values();
-            history.doubtful.contains(column) || hidden.any(|it| !it.coexisting.contains(column))
-        })
+    /// Withholds the `gone` columns of a change, which the catalog no longer has, if they may have been computed
+    /// from a hidden one. `oid` is that of a PostgreSQL table. Call it after [`Self::effective_rule`].
+    pub(crate) fn withhold_unless_ordinary<'a>(
+        &mut self,
+        effective: &mut EffectiveRule,
+        oid: Option<u32>,
+        gone: impl Iterator<Item = &'a String>,
+    ) {
+        let history = self.table(&effective.rule.name());
+        let Some(history) = history.filter(|it| !it.hidden.is_empty()) else {
+            return;
+        };
+        let ordinary = history.ordinary.iter().find(|it| it.oid == oid);
+        let is_ordinary = |column: &String| ordinary.is_some_and(|it| it.names.contains(column));
+        let unknown: Vec<_> = gone.filter(|it| !is_ordinary(it)).collect();
+        for column in unknown {
+            self.withhold(effective, column);
+        }
     }
 
     /// Leaves a column out of some changes, because it may have hidden values.
@@ -514,6 +549,32 @@ impl SchemaHistory {
         history
             .at_start
             .get_or_insert_with(|| names.cloned().collect());
+    }
+
+    /// Adds to [`Self::note_catalog`] which of the table's `columns` are generated.
+    pub(crate) fn note_generated(
+        &mut self,
+        table: &str,
+        columns: &Columns,
+        is_generated: impl Fn(&str) -> bool,
+    ) {
+        let history = self.tables.get_mut(table);
+        let Some(history) = history.filter(|it| !it.hidden.is_empty()) else {
+            return;
+        };
+        let oid = table_oid(columns);
+        let known = history.ordinary.extract_if(.., |it| it.oid == oid);
+        let mut names: BTreeSet<_> = known.flat_map(|it| it.names).collect();
+        names.extend(columns.keys().cloned());
+        names.retain(|it| !is_generated(it));
+        history.ordinary.push(OrdinaryColumns { oid, names });
+    }
+
+    /// Notes that the stream has reached a statement that may have made any column of the table a generated one.
+    pub(crate) fn forget_ordinary(&mut self, table: &str) {
+        if let Some(history) = self.tables.get_mut(table) {
+            history.ordinary.clear();
+        }
     }
 
     /// Adds to [`Self::note_catalog`] the generated columns that changes do not have.
@@ -584,6 +645,10 @@ impl SchemaHistory {
             hidden.coexisting = columns.keys().cloned().collect();
             hidden.preceding = preceding(name, columns);
         }
+        history.ordinary.retain_mut(|ordinary| {
+            ordinary.names.retain(|it| columns.contains_key(it));
+            ordinary.oid == table_oid(columns)
+        });
         let doubtful = std::mem::take(&mut history.doubtful).into_iter();
         history.withheld.extend(doubtful.filter(|it| exists(it)));
         // Nothing follows the renames of the other columns, so a later rule must match them again.
@@ -626,8 +691,12 @@ impl SchemaHistory {
     pub(crate) fn forget(&mut self, table: &str) {
         let is_needed =
             |it: &TableHistory| !it.matched.is_empty() || it.rules.len() + it.retired.len() > 1;
-        if !self.tables.get(table).is_some_and(is_needed) {
-            self.tables.remove(table);
+        match self.tables.get_mut(table) {
+            Some(history) if is_needed(history) => {
+                history.ordinary.clear();
+                history.doubtful.clear();
+            }
+            _ => drop(self.tables.remove(table)),
         }
     }
 }

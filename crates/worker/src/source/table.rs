@@ -154,6 +154,11 @@ impl Table {
         self
     }
 
+    /// Whether [`Self::publish`] skips this change, because its key or all its values are withheld.
+    pub(crate) fn skips(&self, change: &Change<'_>) -> bool {
+        self.is_withheld && !matches!(change, Change::Truncate)
+    }
+
     /// The number of cells in a row.
     pub(crate) fn width(&self) -> usize {
         self.columns.len()
@@ -233,7 +238,7 @@ impl Table {
         publisher: &mut Publisher,
     ) -> Result<(), TableFailure> {
         let changes_key = self.fill_unchanged(&mut change);
-        if self.is_withheld && !matches!(change, Change::Truncate) {
+        if self.skips(&change) {
             // Another run may publish this change, and later ones must keep their numbers.
             origin.sequence += record_count(changes_key);
             return Ok(());

@@ -19,7 +19,7 @@ pub(crate) enum TableState {
         staleness: Staleness,
         is_copied: bool,
     },
-    /// An excluded table was renamed to it, so nothing of it is published.
+    /// It has the rows of an excluded table, as after a rename, so nothing of it is published.
     Hidden,
 }
 
@@ -287,4 +287,4 @@ impl TableState {
     }
 }
 
-const HIDDEN: &str = "an excluded table was renamed to it: add it to exclude_tables, or request a copy to capture it";
+const HIDDEN: &str = "an excluded table was renamed to it, or is or was its parent or partition: add it to exclude_tables, or request a copy to capture it";

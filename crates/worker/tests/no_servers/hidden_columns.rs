@@ -171,6 +171,35 @@ fn a_column_that_was_computed_from_a_hidden_one_is_hidden_for_as_long_as_that() 
 }
 
 #[test]
+fn a_column_that_the_catalog_has_lost_is_published_only_if_it_was_seen_as_ordinary() {
+    let mut source = Source::running(hiding(&["email"]));
+    let shown = |source: &mut Source, oid, logged: &str| {
+        let (history, logged) = (&mut source.schema_history, columns(logged));
+        let mut effective = history.effective_rule(&source.rule, &logged);
+        history.withhold_unless_ordinary(&mut effective, Some(oid), logged.keys());
+        let shown: Vec<_> = logged
+            .into_keys()
+            .filter(|it| effective.rule.shows(it))
+            .collect();
+        shown.join(" ")
+    };
+    let catalog = columns("id:1 v:2 email:3 twice:4");
+    source
+        .schema_history
+        .note_generated("s.t", &catalog, |it| it == "twice");
+    source.restart(hiding(&["email"]), "id:1 email:3").unwrap();
+    assert_eq!(shown(&mut source, 1, "id v email twice new"), "id v");
+    assert_eq!(shown(&mut source, 2, "id v email"), "");
+    source.catch_up("id:1 email:3");
+    assert_eq!(shown(&mut source, 1, "id v email"), "id");
+    source.schema_history.forget_ordinary("s.t");
+    assert_eq!(shown(&mut source, 1, "id email"), "");
+
+    source.rule = source.rule.for_table("s", "other");
+    assert_eq!(shown(&mut source, 3, "id v"), "id v");
+}
+
+#[test]
 fn a_removed_rule_hides_the_waiting_changes_and_no_later_ones() {
     for settings in [
         json!({ "column_masks": { "email": "*" } }),

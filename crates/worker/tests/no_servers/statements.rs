@@ -78,7 +78,7 @@ fn keeps_rows(definition: &Definition, clauses: &str, session: Session<'_>) -> b
         panic!("{sql}")
     };
     effects.iter().all(|effect| match effect {
-        Effect::Altered(_) | Effect::Rebuilt(_) => true,
+        Effect::Altered(_) => true,
         Effect::ColumnsChanged { changes, .. } => {
             changes.iter().all(|it| definition.keeps_rows(it))
         }
@@ -181,6 +181,15 @@ fn a_statement_that_may_copy_the_table_is_harmless_only_in_strict_mode() {
     ] {
         assert!(keeps_rows(&definition, clauses, SESSION), "{clauses}");
         assert!(!keeps_rows(&definition, clauses, lax), "{clauses}");
+    }
+    for sql in [
+        "CREATE INDEX i ON t (a) ALGORITHM = COPY",
+        "DROP INDEX i ON t ALGORITHM COPY",
+    ] {
+        let Statement::Other { effects, .. } = statement::parse(sql, lax) else {
+            panic!("{sql}")
+        };
+        assert_eq!(describe(&effects[1]), "rebuilt s.t");
     }
     for clauses in ["ADD INDEX (v), ALGORITHM = INPLACE", "ADD engine int"] {
         assert!(keeps_rows(&definition, clauses, lax), "{clauses}");

@@ -167,6 +167,7 @@ mod expiry;
 mod hidden;
 mod migrations;
 mod names;
+mod new_sinks;
 mod topics;
 mod types;
 

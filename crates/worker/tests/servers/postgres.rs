@@ -5,6 +5,7 @@ mod ddl;
 mod failover;
 mod hidden_keys;
 mod publications;
+mod relatives;
 mod rows;
 mod servers;
 

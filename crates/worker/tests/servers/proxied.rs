@@ -79,6 +79,55 @@ async fn a_sink_that_delivers_single_records_fetches_them_ahead() {
     assert!(proxy.requests("t").await < 150 + 5);
 }
 
+/// The proxy makes a deletion final, and a new topic of the same name then looks like one whose records have expired.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_takes_a_deleted_topic_for_lost_changes_and_an_expired_one_not() {
+    const TOPIC: &str = "cdc.events";
+    let (broker, proxy) = start().await;
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)";
+    let database = Postgres::start(schema).await;
+    let source = json!({ "sources": { "in": database.source(&json!([])) } });
+    let mut worker = worker(&broker, &proxy, source);
+    let send = async |request| {
+        let mut client = Client(TcpStream::connect(proxy.address).await.unwrap());
+        let answer = client.request(&request).await;
+        assert!(!matches!(answer, Response::Error { .. }), "{answer:?}");
+    };
+    let rows = async || {
+        let mut client = Client(TcpStream::connect(proxy.address).await.unwrap());
+        let mut count = 0;
+        client.consume(TOPIC, 0, |page| count += page.len()).await;
+        count
+    };
+    database.published().await;
+    assert_eq!(worker.process.terminate().await, Some(0));
+    send(Request::DeleteRecords {
+        topic: TOPIC.to_owned(),
+        partition_offsets: vec![(0, 2)],
+    })
+    .await;
+    worker.process.restart();
+    database.sql("INSERT INTO t VALUES (3)");
+    database.published().await;
+    assert_eq!(rows().await, 1);
+    assert_eq!(worker.process.terminate().await, Some(0));
+
+    // The source creates the topic again, and is killed before it has read a checkpoint.
+    send(Request::DeleteTopic {
+        name: TOPIC.to_owned(),
+    })
+    .await;
+    worker.edit(&json!({ "password": "wrong" }));
+    worker.assert_error("in", "unhealthy", "password").await;
+    worker.edit(&json!({ "password": "${SOURCE_KEY_in_KEY_password}" }));
+    worker
+        .process
+        .logs("the topic cdc.events was deleted")
+        .await;
+    assert_eq!(worker.exec(&["verify", "in"]).await.0, 0);
+    assert!(rows().await >= 3);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rebuild_brings_back_only_committed_records() {
     let ((mut broker, mut proxy), archive) = (start().await, Archive::new());

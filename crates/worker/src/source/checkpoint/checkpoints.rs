@@ -1,6 +1,6 @@
 //! Loads and saves the checkpoints of one source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::attachments::Attachments;
 use super::intervals::Intervals;
+use super::new_sinks;
 use super::records::{CHECKPOINT, Checkpoint, Kind, RULES, Saved, SourceId};
 use super::requests::requested_copies;
 use super::start::{CannotResume, EarlierRuns, Search, Start, Startup};
@@ -44,6 +45,8 @@ pub(crate) struct Checkpoints<'a, T> {
     startup: Startup,
     /// The tables that the source captures now.
     own: OwnTables,
+    /// The topics whose beginning a new sink cannot read any more.
+    expired_for_new_sinks: BTreeSet<String>,
     hidden_columns: HiddenByTable,
     has_types: bool,
     intervals: Intervals,
@@ -63,6 +66,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             attachments: Attachments::default(),
             startup: Startup::default(),
             own: OwnTables::default(),
+            expired_for_new_sinks: BTreeSet::new(),
             hidden_columns: HiddenByTable::default(),
             has_types: source.has_types(None),
             intervals: Intervals::new(),
@@ -149,6 +153,13 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             let had_types = had_types(&mut self.topic, checkpoint).await?;
             self.has_types = self.source.has_types(Some(had_types));
         }
+        if let Start::Resume(checkpoint) = &start
+            && let Some(known) = &checkpoint.sink_groups
+        {
+            let (broker, groups) = (self.topic.broker(), &self.source.target.sink_groups);
+            self.expired_for_new_sinks =
+                new_sinks::expired_topics(broker, groups, known, self.own.topics()).await?;
+        }
         Ok(start)
     }
 
@@ -213,8 +224,8 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         Ok(registry)
     }
 
-    /// Plans a copy of each table that the source cannot continue exactly. Call it before the first checkpoint
-    /// of this run.
+    /// Plans a copy of each table that the source cannot continue exactly, or that a new sink lacks. Call it
+    /// before the first checkpoint of this run.
     pub(crate) fn plan_repairs(
         &self,
         registry: &mut TableRegistry<'_>,
@@ -226,6 +237,17 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 if let Some(settings) = registry.capture_settings.get_mut(table) {
                     settings.is_edited = true;
                 }
+            }
+        }
+        for (table, topic) in &self.own.tables {
+            if self.expired_for_new_sinks.contains(topic)
+                && is_captured(table)
+                && registry.may_copy()
+            {
+                registry.invalidate(
+                    table,
+                    "a new sink needs the rows whose records have expired",
+                );
             }
         }
         self.startup.plan_repairs(registry, is_captured);
@@ -332,6 +354,11 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         checkpoint.last_copy = checkpoint.last_copy.max(self.source.process.copies.last());
         checkpoint.hidden_columns.clone_from(&self.hidden_columns);
         checkpoint.has_types = Some(self.has_types);
+        let groups = self.source.target.sink_groups.keys().cloned();
+        checkpoint
+            .sink_groups
+            .get_or_insert_default()
+            .extend(groups);
         checkpoint.replay_window_secs = self.source.replay_window_secs;
     }
 

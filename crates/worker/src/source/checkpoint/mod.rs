@@ -15,12 +15,16 @@
 mod attachments;
 mod checkpoints;
 mod intervals;
+mod missing_topics;
+mod new_sinks;
 mod records;
 mod requests;
 mod start;
 mod topic;
 
 pub(crate) use checkpoints::Checkpoints;
+pub(crate) use missing_topics::note_missing_topics;
+pub(crate) use new_sinks::SinkGroups;
 pub(crate) use records::Checkpoint;
 pub(crate) use requests::{allow_start_over, request_copy};
 pub(crate) use start::{CannotResume, EarlierRuns, Start};

@@ -21,6 +21,8 @@ pub(super) const COPY: &str = "copy";
 pub(super) const ATTACHMENT: &str = "attachment";
 /// The key of a record with the rules for columns with which a worker has started.
 pub(super) const RULES: &str = "rules";
+/// The key of a record with topics that the source has found missing.
+pub(super) const MISSING_TOPICS: &str = "missing-topics";
 
 /// The stored form of a checkpoint. `T` is the part that depends on the database, such as the position in its
 /// log. A stored checkpoint may have only that part, so every other field has a default.
@@ -78,6 +80,10 @@ pub(crate) struct Checkpoint<T> {
     /// `state` includes the copies that were planned or begun up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_copy: Option<i64>,
+    /// The consumer groups of `copy_for_groups` whose copies `state` includes. For a checkpoint without this field
+    /// no group is new, so that an upgrade causes no copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sink_groups: Option<BTreeSet<String>>,
 }
 
 impl<T: Default> Checkpoint<T> {

@@ -6,7 +6,8 @@ use std::ops::Range;
 use anyhow::{Result, anyhow, bail};
 use serde::de::DeserializeOwned;
 
-use super::records::{ATTACHMENT, COPY, Checkpoint, RULES, START_OVER, Saved};
+use super::missing_topics;
+use super::records::{ATTACHMENT, COPY, Checkpoint, MISSING_TOPICS, RULES, START_OVER, Saved};
 use super::topic::Topic;
 use crate::context::Context;
 use crate::source::after_checkpoint::{AfterCheckpoint, OwnTables};
@@ -32,7 +33,7 @@ struct SearchResult<T> {
     found: Result<Checkpoint<T>, CannotResume>,
     /// The user has run `start-over` since the newest checkpoint.
     is_start_over_allowed: bool,
-    /// How many of the records read were requests, attachments or rules.
+    /// How many of the records read were no checkpoints.
     other_records: u64,
 }
 
@@ -255,6 +256,7 @@ impl<'a, T: Clone + Default + DeserializeOwned> Search<'a, T> {
         let mut is_start_over_allowed = false;
         let mut is_rebuilt = false;
         let mut lost = None;
+        let mut missing_topics = BTreeSet::new();
         let found = loop {
             let Some(record) = self.topic.last_record(offsets.clone()).await? else {
                 break Err(lost.map_or(CannotResume::NoCheckpoint, CannotResume::Loss));
@@ -273,7 +275,8 @@ impl<'a, T: Clone + Default + DeserializeOwned> Search<'a, T> {
                     self.note_if_unreadable(serde_json::from_slice(&record.value).ok());
                 self.startup.later_rules.extend(rules.unwrap_or_default());
             }
-            if [START_OVER, COPY, ATTACHMENT, RULES]
+            missing_topics.extend(missing_topics::named_by(&record));
+            if [START_OVER, COPY, ATTACHMENT, RULES, MISSING_TOPICS]
                 .map(|key| Some(key.as_bytes()))
                 .contains(&record.key.as_deref())
             {
@@ -307,13 +310,8 @@ impl<'a, T: Clone + Default + DeserializeOwned> Search<'a, T> {
                 }
                 (Some(obstacle), _) => break Err(obstacle),
             }
-            checkpoint.last_records.retain(&self.startup.own.topics());
-            let last_records = &mut checkpoint.last_records;
-            if let Some(partition) = last_records
-                .find_loss(self.topic.broker(), Check::Saved)
-                .await?
-            {
-                lost = Some(format!("the broker has lost records of {partition}"));
+            if let Some(loss) = self.find_loss(&mut checkpoint, &missing_topics).await? {
+                lost = Some(loss);
                 continue;
             }
             if let Some(lost) = &lost {
@@ -353,6 +351,21 @@ impl<'a, T: Clone + Default + DeserializeOwned> Search<'a, T> {
             is_start_over_allowed,
             other_records,
         })
+    }
+
+    /// Says which records of a checkpoint the broker lacks. `missing_topics` were found missing after it.
+    async fn find_loss(
+        &mut self,
+        checkpoint: &mut Checkpoint<T>,
+        missing_topics: &BTreeSet<String>,
+    ) -> Result<Option<String>> {
+        let (last_records, broker) = (&mut checkpoint.last_records, self.topic.broker());
+        last_records.retain(&self.startup.own.topics());
+        if let Some(partition) = last_records.find_loss(broker, Check::Saved).await? {
+            return Ok(Some(format!("the broker has lost records of {partition}")));
+        }
+        let emptied = last_records.find_emptied(broker, missing_topics).await?;
+        Ok(emptied.map(|it| format!("the topic {} was deleted", it.topic)))
     }
 
     async fn read_after(

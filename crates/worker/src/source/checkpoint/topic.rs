@@ -18,11 +18,24 @@ pub(super) struct Topic {
 
 impl Topic {
     /// Creates the topic, unless it exists.
-    pub(super) async fn open(
-        mut broker: Broker,
+    pub(super) async fn open(broker: Broker, context: &Context, identity: &str) -> Result<Self> {
+        let mut topic = Self::named(broker, context, identity).await?;
+        topic.broker.ensure_topic(&topic.partition.topic, 1).await?;
+        Ok(topic)
+    }
+
+    /// Returns `None` if the topic does not exist.
+    pub(super) async fn find(
+        broker: Broker,
         context: &Context,
         identity: &str,
-    ) -> Result<Self> {
+    ) -> Result<Option<Self>> {
+        let mut topic = Self::named(broker, context, identity).await?;
+        let partitions = topic.broker.partitions(&topic.partition.topic).await?;
+        Ok(partitions.map(|_| topic))
+    }
+
+    async fn named(mut broker: Broker, context: &Context, identity: &str) -> Result<Self> {
         let name = |identity: &str| {
             let hash = crc32fast::hash(identity.as_bytes());
             format!("{STATE_TOPIC_PREFIX}{}.{hash:08x}", context.status.name)
@@ -34,7 +47,6 @@ impl Topic {
         if topic != untrimmed && broker.partitions(&untrimmed).await?.is_some() {
             topic = untrimmed;
         }
-        broker.ensure_topic(&topic, 1).await?;
         let partition = Partition { topic, index: 0 };
         Ok(Self { broker, partition })
     }

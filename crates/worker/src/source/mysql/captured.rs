@@ -181,6 +181,12 @@ impl CapturedTable {
         self.columns.iter().any(|it| it.is_generated)
     }
 
+    pub(super) fn has_date_column(&self) -> bool {
+        use ColumnType::{Date, Timestamp, Timestamptz};
+        let mut types = self.types();
+        types.any(|it| matches!(it, Date | Timestamp | Timestamptz))
+    }
+
     /// They come from the definition, because MySQL's `information_schema` garbles the names in an expression
     /// unless they are ASCII. If the user may not read the definition, every column counts as an input.
     pub(super) fn inputs(&self) -> Inputs {

@@ -240,6 +240,9 @@ impl Dispatcher<'_> {
                 (Some(row), None) => Change::Delete(row),
                 (before, Some(row)) => Change::Update(before, row),
             };
+            if layout.table.skips(&change) {
+                self.registry.report_skipped(&layout.name);
+            }
             let published = layout
                 .table
                 .publish(change, origin, &mut self.publisher)

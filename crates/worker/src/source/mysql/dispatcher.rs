@@ -229,8 +229,11 @@ impl Dispatcher<'_> {
                 others.insert(name.clone(), problem.clone());
             } else {
                 let topic = self.filter.topic(&table.rule);
+                let (columns, inputs) = (without_ids(&table.names()), table.inputs());
                 self.registry
-                    .capture(&table.rule, topic, &without_ids(&table.names()), &table.key);
+                    .capture(&table.rule, topic, &columns, &table.key);
+                let history = &mut self.registry.schema_history;
+                history.note_generated(name, &columns, |it| inputs.contains_key(it));
             }
         }
         let exists = |name: &str| tables.contains(name) && self.catalog.tables.contains_key(name);

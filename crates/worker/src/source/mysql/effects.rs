@@ -48,6 +48,15 @@ impl Dispatcher<'_> {
         let refreshed = self.refresh(effects).await?;
         let mut renamings = BTreeMap::new();
         for effect in effects {
+            // The earlier definition no longer says which of the next changes' columns are generated.
+            if let Effect::Created(name)
+            | Effect::Renamed { to: name, .. }
+            | Effect::ColumnsChanged { name, .. }
+            | Effect::Rewritten(name) = effect
+            {
+                let history = &mut self.registry.schema_history;
+                history.forget_ordinary(&name.to_string());
+            }
             match effect {
                 Effect::Truncated(name) => {
                     if let Some(rule) = self.rule(name) {
@@ -74,22 +83,23 @@ impl Dispatcher<'_> {
                     }
                 }
                 Effect::Renamed { from, to } => self.note_renaming(&mut renamings, from, to),
-                Effect::Altered(_) => {}
+                Effect::Altered(name) => self.on_alter(name),
                 // The catalog may be ahead of the log, so it cannot tell which key the table had before.
                 Effect::Reindexed(name) => {
                     let table = self.catalog.tables.get(&name.to_string());
                     if table.is_some_and(|table| !table.has_primary_key) {
                         self.invalidate_if_captured(name, "its key may have changed");
+                    } else {
+                        self.on_alter(name);
                     }
                 }
-                // The catalog may be ahead of the log. But if the table has lost a generated column since,
-                // that later statement causes a copy.
+                // If the table has lost a date column since, that later statement causes a copy.
                 Effect::Rebuilt(name) => {
                     let table = self.catalog.tables.get(&name.to_string());
-                    if table.is_some_and(CapturedTable::has_generated_column) {
+                    if table.is_some_and(CapturedTable::has_date_column) {
                         self.invalidate_if_captured(
                             name,
-                            "DDL may have computed its generated columns again",
+                            "DDL outside of strict mode may have cleared its invalid dates",
                         );
                     }
                 }
@@ -185,6 +195,16 @@ impl Dispatcher<'_> {
         } else {
             unlisted_rename(&table, from, to)
         }))
+    }
+
+    /// Whether the server copies a table for a statement depends on its engine, indexes and checks, so each
+    /// statement counts. The catalog may be ahead of the log. But if the table has lost a generated column since,
+    /// that later statement causes a copy.
+    fn on_alter(&mut self, name: &Name) {
+        let table = self.catalog.tables.get(&name.to_string());
+        if table.is_some_and(CapturedTable::has_generated_column) {
+            self.invalidate_if_captured(name, "DDL may have computed its generated columns again");
+        }
     }
 
     fn invalidate_if_captured(&mut self, name: &Name, cause: &str) {

@@ -139,19 +139,13 @@ fn effective_rule(
     captured: Option<&CapturedTable>,
     schema_history: &mut SchemaHistory,
 ) -> EffectiveRule {
-    let table = rule.name();
     let current = captured.map(CapturedTable::names).unwrap_or_default();
-    let gone = logged.iter().filter(|it| !current.contains(it));
-    let doubtful: Vec<_> = gone
-        .filter(|it| schema_history.may_be_computed(&table, it))
-        .collect();
     let columns = without_ids(logged);
     let inputs = captured.map(CapturedTable::inputs).unwrap_or_default();
     schema_history.exclude_computed(&mut rule, &columns, &inputs);
     let mut effective = schema_history.effective_rule(&rule, &columns);
-    for column in doubtful {
-        schema_history.withhold(&mut effective, column);
-    }
+    let gone = logged.iter().filter(|it| !current.contains(it));
+    schema_history.withhold_unless_ordinary(&mut effective, None, gone);
     effective
 }
 

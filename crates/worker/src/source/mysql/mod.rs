@@ -48,7 +48,7 @@ use self::progress::{Database, Progress};
 use self::server::Server;
 use self::stream::Stream;
 use super::cdc::{Cdc, ProcessState};
-use super::checkpoint::Checkpoints;
+use super::checkpoint::{Checkpoints, note_missing_topics};
 use super::existing_name;
 use super::last_records::Check;
 use super::overlap;
@@ -271,6 +271,9 @@ fn comes_from_database(error: &anyhow::Error) -> bool {
 impl Connector for Mysql {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
         context.status.lock().log_position = None;
+        if !self.is_finite() {
+            note_missing_topics(context, &self.cdc).await?;
+        }
         let publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         let mut connection = connect(&self.config).await?;
         existing_name::report(&context.status, &[("user", &self.config.user)]);

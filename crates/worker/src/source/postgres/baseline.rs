@@ -205,6 +205,12 @@ impl Baseline {
         self.oid == oid || self.leaves.contains_key(&oid) || self.new_leaves.contains_key(&oid)
     }
 
+    /// Whether this table has become a partition of `parent`, at any depth.
+    pub(crate) fn is_partition_of(&self, parent: &Description) -> bool {
+        let is_own = |leaf: &Leaf| self.has_leaf(leaf.oid);
+        parent.is_partitioned && parent.oid != self.oid && parent.leaves.iter().any(is_own)
+    }
+
     pub(crate) fn note_leaf(&mut self, oid: u32, position: Lsn) {
         if !self.leaves.contains_key(&oid) {
             self.new_leaves.entry(oid).or_insert(position);

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 
 use super::config::Config;
 use super::connection::{Connection, LOCK_NOT_AVAILABLE, sqlstate};
-use super::description::TableRef;
 use super::description::{Description, describe};
+use super::exclusions::{ExcludedTables, Exclusions, LinkKind};
 use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::publication::Run;
@@ -40,6 +40,7 @@ pub(crate) struct Known {
     pub(crate) oids: KnownOids,
     /// See [`CatalogSnapshot::removed`].
     pub(crate) removed: BTreeSet<u32>,
+    pub(crate) exclusions: Exclusions,
 }
 
 /// The result of reading the catalog once.
@@ -61,8 +62,9 @@ pub(crate) struct CatalogSnapshot {
     /// The OIDs of the tables that somebody has removed from the publication. The source adds such a table
     /// again only if `tables` lists it.
     pub(crate) removed: BTreeSet<u32>,
-    /// The OIDs and names of the tables of `exclude_tables`.
-    pub(crate) excluded: BTreeSet<TableRef>,
+    pub(crate) excluded: ExcludedTables,
+    /// The tables that would be selected without `exclude_tables`.
+    excluded_names: Vec<String>,
     /// The server's major version.
     pub(crate) version: u32,
 }
@@ -100,16 +102,18 @@ impl CatalogSnapshot {
             catalog.problems.insert(name, problem);
         }
         let described = describe(connection, config, &condition(config)).await?;
+        let excluded = known
+            .exclusions
+            .look_up(connection, &selection.excluded, None);
+        catalog.excluded = excluded.await?;
+        let captured: BTreeSet<_> = known.oids.values().copied().collect();
         let published = described.iter().filter(|it| it.is_published);
         let published: BTreeSet<_> = published.map(|it| it.oid).collect();
         catalog.removed = &known.removed - &published;
         for description in described {
             let Some(rule) = selection.rule(&description.schema, &description.name) else {
                 let name = format!("{}.{}", description.schema, description.name);
-                catalog.excluded.insert(TableRef {
-                    oid: description.oid,
-                    name,
-                });
+                catalog.excluded_names.push(name);
                 continue;
             };
             let name = rule.name();
@@ -119,12 +123,17 @@ impl CatalogSnapshot {
                 .is_some_and(|oid| *oid != description.oid || catalog.publication.is_none());
             let is_listed = catalog.problems.remove(&name).is_some();
             let is_missing = !is_listed && !description.is_published;
-            let was_published = || known.oids.values().any(|oid| *oid == description.oid);
-            if is_missing && catalog.publication.is_some() && was_published() {
+            let was_published = captured.contains(&description.oid);
+            if !is_listed && catalog.is_ignored(&description, was_published) {
+                continue;
+            }
+            if is_missing && catalog.publication.is_some() && was_published {
                 catalog.removed.insert(description.oid);
             }
             let is_removed = catalog.removed.contains(&description.oid);
-            if is_missing && (is_removed || !(is_recreated || takes_all)) {
+            let has_excluded_rows = known.exclusions.is_relative(description.oid)
+                || (!was_published && catalog.excluded.is(description.oid, LinkKind::Parent));
+            if is_missing && (is_removed || has_excluded_rows || !(is_recreated || takes_all)) {
                 // The user may publish the partitions of a table under their own names.
                 if asks_for_all
                     && !description
@@ -134,6 +143,7 @@ impl CatalogSnapshot {
                 {
                     let problem = match catalog.check(&description, config) {
                         _ if is_removed => publication::removed(config),
+                        _ if has_excluded_rows => publication::has_excluded_rows(config),
                         Ok(()) => publication::left_out(config),
                         Err(error) => error.to_string(),
                     };
@@ -152,11 +162,21 @@ impl CatalogSnapshot {
         }
         for table in &mut catalog.tables {
             let children = &mut table.description.children;
-            children.retain(|child| !catalog.excluded.iter().any(|it| it.oid == child.oid));
+            children.retain(|child| !catalog.excluded.covers(child.oid));
         }
         catalog.lsn_before = before;
         catalog.lsn_after = Snapshot::take(connection).await?.flushed;
         Ok(catalog)
+    }
+
+    /// Whether a table that the settings do not list is neither captured nor reported, because no user would
+    /// expect its rows.
+    fn is_ignored(&self, table: &Description, was_published: bool) -> bool {
+        let is_chosen = was_published || (table.is_published && table.is_named_by_publication());
+        // A child whose capture ends is reported, because it remains a table of its own for its readers.
+        let belongs_to_excluded = self.excluded.is(table.oid, LinkKind::Descendant)
+            && (table.is_partition || !was_published);
+        belongs_to_excluded || (table.is_of_extension && !is_chosen)
     }
 
     /// Turns the tables whose rules do not fit into problems, and leaves out those that inherit such a rule.
@@ -304,10 +324,6 @@ async fn add_inheriting_tables(
                     .rule
                     .for_child(schema, name, &parent.topic, &parent.description.columns);
             if config.selection.excludes(schema, name) {
-                catalog.excluded.insert(TableRef {
-                    oid: description.oid,
-                    name: rule.name(),
-                });
                 return None;
             }
             let is_listed = catalog.problems.contains_key(&rule.name())
@@ -330,7 +346,7 @@ async fn add_inheriting_tables(
 }
 
 /// The condition for the tables that the rules name.
-fn named(rules: &[Rule]) -> String {
+pub(super) fn named(rules: &[Rule]) -> String {
     let pair = |rule: &Rule| {
         let names = [&rule.schema, &rule.table].map(|name| escape_literal(name));
         format!("({})", names.join(", "))
@@ -430,7 +446,9 @@ async fn read_at_startup(
         named(&selection.excluded)
     );
     let mut existing = connection.execute(&sql).await?;
-    existing.extend(catalog.excluded.iter().map(|it| it.name.clone()));
+    existing.extend(catalog.excluded_names.iter().cloned());
+    // A table that was attached after its exclusion still keeps its new parent out.
+    existing.extend(known.exclusions.names_among(&catalog.excluded));
     let names = selection.excluded.iter().map(Rule::name);
     let misspelled: Vec<_> = names.filter(|name| !existing.contains(name)).collect();
     check_exclusions(status, &misspelled, !known.oids.is_empty()).map(|()| catalog)

@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result};
 use tokio::sync::mpsc::Sender;
+use tokio::sync::watch;
 
 use super::catalog::{CatalogSnapshot, Known};
 use super::config::Config;
 use super::connection::{LOCK_NOT_AVAILABLE, sqlstate};
+use super::exclusions::Exclusions;
 use super::login::LazyConnection;
 use super::publication;
 use super::publication::Run;
@@ -42,6 +44,8 @@ pub(crate) struct CatalogPoller<'a> {
     config: &'a Config,
     session: LazyConnection,
     known: Known,
+    /// The stream has these, because it also learns of excluded tables, and takes the user's requests.
+    exclusions: watch::Receiver<Exclusions>,
     /// The transactions that had ended at the last catalog snapshot.
     last_ended: Option<EndedTransactions>,
     /// The tables to add to the publication, by OID.
@@ -49,11 +53,16 @@ pub(crate) struct CatalogPoller<'a> {
 }
 
 impl<'a> CatalogPoller<'a> {
-    pub(crate) fn new(config: &'a Config, known: Known) -> Self {
+    pub(crate) fn new(
+        config: &'a Config,
+        known: Known,
+        exclusions: watch::Receiver<Exclusions>,
+    ) -> Self {
         Self {
             config,
             session: LazyConnection::default(),
             known,
+            exclusions,
             last_ended: None,
             unpublished: BTreeMap::new(),
         }
@@ -137,6 +146,7 @@ impl<'a> CatalogPoller<'a> {
 
     async fn catalog(&mut self) -> Result<CatalogSnapshot> {
         let connection = self.session.get(self.config).await?;
+        self.known.exclusions = self.exclusions.borrow().clone();
         let mut catalog = CatalogSnapshot::take(connection, self.config, &self.known).await?;
         // A listed table that has become unlogged is already reported as missing.
         if self.config.selection.rules.is_empty() {

@@ -10,6 +10,8 @@ use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::{LOCK_NOT_AVAILABLE, cells, sqlstate};
 use super::description::{Description, describe};
+use super::exclusions::LinkKind;
+use super::extensions;
 use super::logged_rule::effective_rule;
 use super::login::LazyConnection;
 use super::lookup::{Lookup, PAUSE};
@@ -20,7 +22,7 @@ use super::types::{self, KnownTypes};
 use crate::error::{Failure, TableFailure};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
-use crate::source::rule::Visibility;
+use crate::source::rule::{Rule, Visibility};
 use crate::source::table::record_count;
 use crate::source::table::{Cell, Change, Table};
 
@@ -54,6 +56,7 @@ enum Successor {
 struct StreamedTable {
     name: String,
     relation: Relation,
+    rule: Rule,
     table: Table,
     /// The table has a key, but records lack a part of it.
     hides_key: bool,
@@ -228,7 +231,15 @@ impl Changes {
         let Some(rule) = rule.or_else(inherited) else {
             return Ok(None);
         };
-        tables.hide_if_excluded(relation.oid, &rule);
+        let is_known = tables.baselines.values().any(|it| it.oid == relation.oid);
+        if rule.is_implicit && !is_known {
+            let connection = self.session.get(config).await?;
+            if extensions::is_unchosen(connection, config, &relation).await? {
+                return Ok(None);
+            }
+        }
+        self.check_exclusion(relation.oid, &rule, is_known, tables)
+            .await?;
         let baseline = tables.baselines.get(&name);
         if baseline.is_some_and(|it| it.oid != relation.oid) {
             tables
@@ -274,9 +285,34 @@ impl Changes {
         Ok(Some(StreamedTable {
             name,
             relation,
+            rule,
             table,
             hides_key,
         }))
+    }
+
+    /// Finds out whether a table has come to have excluded rows. The next catalog snapshot would be too late,
+    /// because changes can follow an `ATTACH PARTITION` at once. PostgreSQL then announces the table again.
+    async fn check_exclusion(
+        &mut self,
+        oid: u32,
+        rule: &Rule,
+        is_known: bool,
+        tables: &mut Tables<'_>,
+    ) -> Result<()> {
+        let entries = &tables.config.selection.excluded;
+        if !rule.is_listed() && !entries.is_empty() {
+            let connection = self.session.get(tables.config).await?;
+            let exclusions = &mut tables.progress.current.state.exclusions;
+            let found = exclusions.look_up(connection, entries, Some(oid)).await?;
+            exclusions.note(&found, |_| !is_known);
+            // Such a table is not reported, and its OID keeps its changes out.
+            if !is_known && found.is(oid, LinkKind::Descendant) {
+                return Ok(());
+            }
+        }
+        tables.hide_if_excluded(oid, rule);
+        Ok(())
     }
 
     async fn describe(&mut self, oid: u32, tables: &Tables<'_>) -> Result<Option<Description>> {
@@ -329,7 +365,7 @@ impl Changes {
         let is_partitioned = description.is_some_and(|it| it.is_partitioned);
         let is_full = description.is_none_or(|it| it.leaves.iter().all(|leaf| leaf.is_full));
         let changes_key = table.fill_unchanged(&mut change);
-        let is_hidden = tables.registry.is_hidden(name);
+        let is_hidden = tables.registry.is_hidden(name) || tables.is_excluded(oid, &streamed.rule);
         // A keyless table's pending first copy will include this row, and has no `truncate`.
         let mut is_in_copy = !table.has_visible_key()
             && tables
@@ -408,6 +444,9 @@ impl Changes {
         let origin = &mut transaction.origin;
         origin.awaits_copy = table.marks_copies() && tables.registry.awaits_copy(name);
         tables.progress.current.note_change(name);
+        if table.skips(&change) {
+            tables.registry.report_skipped(name);
+        }
         let result = table.publish(change, origin, publisher).await;
         result.or_else(|error| tables.registry.skip(name, error))?;
         match successor {

@@ -29,7 +29,7 @@ use super::copy_steps::{CopyFailure, INTERRUPTED};
 use super::login::LazyConnection;
 use super::pgoutput::Lsn;
 use super::snapshot::{self, Snapshot};
-use super::tables::DetachedChild;
+use super::tables::DepartedTable;
 use super::tables::Tables;
 use crate::error::Failure;
 use crate::source::event::CopyKind;
@@ -156,13 +156,13 @@ impl Copier {
         Ok(is_due)
     }
 
-    /// Removes the rows of the tables that no longer inherit from a captured one.
-    pub(crate) async fn truncate_detached_children(
+    /// Removes the rows of the tables that readers must no longer have.
+    pub(crate) async fn truncate_departed(
         &mut self,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
     ) -> Result<(), Failure> {
-        for DetachedChild { name, topic } in std::mem::take(&mut tables.detached_children) {
+        for DepartedTable { name, topic } in std::mem::take(&mut tables.departed) {
             let progress = &mut tables.progress;
             let position = progress.processed_lsn.previous();
             self.pass = CopyPass::new(

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
+use super::extensions;
 use super::pgoutput::TypeId;
 use crate::json_array::serialize_as_array;
 use crate::source::rule::Inputs;
@@ -41,10 +42,15 @@ pub(crate) struct Description {
     pub(crate) key: Vec<String>,
     /// Two rows can have the same key until their transaction commits.
     pub(crate) is_key_deferrable: bool,
+    /// It has a primary key that is not deferrable, which each new partition inherits.
+    pub(crate) has_immediate_primary_key: bool,
     /// With `REPLICA IDENTITY FULL`, no publication would make the application's updates and deletes fail.
     pub(crate) allows_full: bool,
     pub(crate) row_filter: Option<String>,
     pub(crate) is_partitioned: bool,
+    pub(crate) is_partition: bool,
+    /// The table or its schema is a member of an extension.
+    pub(crate) is_of_extension: bool,
     pub(crate) is_published: bool,
     /// The OIDs of the entries that publish the table and its schema, as `TABLE/SCHEMA`. Either can be empty.
     pub(crate) membership: String,
@@ -271,6 +277,7 @@ pub(crate) async fn describe(
         "NULL"
     };
     let forbids_full = forbids_full(version);
+    let is_of_extension = extensions::is_member("c.oid", "n.oid");
     let sql = format!(
         "WITH p AS MATERIALIZED (
             SELECT oid, schemaname, tablename, to_jsonb(t) AS entry
@@ -298,9 +305,12 @@ pub(crate) async fn describe(
                 JOIN pg_attribute ON (attrelid, attnum) = (c.oid, number)
                 WHERE place <= k.indnkeyatts ORDER BY place) AS key,
             k.indimmediate IS FALSE AS is_key_deferrable,
+            EXISTS(SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)
+                AS has_immediate_primary_key,
             NOT ({forbids_full}) AS allows_full,
             p.entry ->> 'rowfilter' AS row_filter,
-            c.relkind = 'p' AS is_partitioned,
+            c.relkind = 'p' AS is_partitioned, c.relispartition AS is_partition,
+            {is_of_extension} AS is_of_extension,
             p.oid IS NOT NULL AS is_published,
             concat((SELECT oid FROM pg_publication_rel WHERE (prpubid, prrelid) = (p.oid, c.oid)),
                 '/', {by_schema}) AS membership,

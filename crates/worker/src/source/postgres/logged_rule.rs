@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde::Deserialize;
 
-use super::description::{INPUTS, SENDS_GENERATED_SINCE};
+use super::description::INPUTS;
 use super::login::LazyConnection;
 use super::pgoutput::Relation;
 use super::tables::Tables;
@@ -51,21 +51,21 @@ pub(super) async fn effective_rule(
             inputs.insert(column.name.clone(), column.inputs.clone());
         }
     }
-    let mut doubtful = Vec::new();
     let mut rest = current.iter();
     let is_current = (relation.columns.iter()).all(|name| rest.any(|it| it.name == *name));
-    // A later migration may have undone a rename, or dropped a renamed or generated column.
-    if !is_current {
-        doubtful = history.moved(&name, &relation.columns);
-        if connection.version >= SENDS_GENERATED_SINCE {
-            let gone = relation.columns.iter().filter(|it| columns[*it].is_none());
-            doubtful.extend(gone.filter(|it| history.may_be_computed(&name, it)));
-        }
-    }
+    // A later migration may have undone a rename, or dropped a renamed column.
+    let moved = if is_current {
+        Vec::new()
+    } else {
+        history.moved(&name, &relation.columns)
+    };
     history.exclude_computed(&mut rule, &columns, &inputs);
     let mut effective = history.effective_rule(&rule, &columns);
-    for column in doubtful {
+    for column in moved {
         history.withhold(&mut effective, column);
     }
+    // Before PostgreSQL 18 too, because a column that has lost its expression is sent with its computed values.
+    let gone = relation.columns.iter().filter(|it| columns[*it].is_none());
+    history.withhold_unless_ordinary(&mut effective, Some(table), gone);
     Ok(effective)
 }

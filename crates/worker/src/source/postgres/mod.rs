@@ -14,6 +14,8 @@ mod connection;
 mod copier;
 mod copy_steps;
 mod description;
+mod exclusions;
+mod extensions;
 mod feedback;
 mod hidden_key;
 mod initial_only;
@@ -46,7 +48,7 @@ use self::connection::{Connection, Purpose};
 use self::progress::{Progress, Shared, State};
 use self::tables::Tables;
 use super::cdc::{Cdc, ProcessState};
-use super::checkpoint::Checkpoints;
+use super::checkpoint::{Checkpoints, note_missing_topics};
 use super::existing_name;
 use super::publisher::{Publisher, Target};
 use super::selection::{Selection, SnapshotMode, parse_rules};
@@ -137,10 +139,12 @@ impl Postgres {
         let has_checkpoint = newest.is_some();
         let newest = newest.unwrap_or_default();
         let baselines = checkpoints.attachment(&newest).await?.unwrap_or_default();
-        let known = Known {
+        let mut known = Known {
             oids: tables::known(&baselines),
             removed: newest.state.removed,
+            exclusions: newest.state.exclusions,
         };
+        known.exclusions.retain_entries(&config.selection.excluded);
         let mut schema_history = checkpoints.newest_schema_history().await?;
         tables::add_legacy_columns(&mut schema_history, &baselines);
         // The publication comes first, because a slot cannot decode changes that are older than it.
@@ -170,13 +174,15 @@ impl Postgres {
 
         let baselines = progress.checkpoints.attachment(&progress.current).await?;
         let registry = progress.checkpoints.registry(&progress.current).await?;
+        // A source that starts over, or resumes at an older checkpoint, must not forget an excluded table.
+        progress.current.state.exclusions = known.exclusions;
         let copied = &mut progress.current.state.copied;
         let has_started_over = baselines.is_none() && copied.is_empty();
         // Newly published tables have missed changes, which a checkpoint without baselines cannot show.
         copied.retain(|oid| !added.contains(oid));
         let baselines = baselines.unwrap_or_default();
         let mut tables = Tables::new(context, config, progress, registry, baselines);
-        tables.begin(catalog)?;
+        tables.begin(catalog, &known.oids)?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
             for name in known.oids.keys() {
                 tables.registry.invalidate(
@@ -196,6 +202,9 @@ impl Postgres {
 impl Connector for Postgres {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
         context.status.lock().log_position = None;
+        if !self.is_finite() {
+            note_missing_topics(context, &self.cdc).await?;
+        }
         let mut publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         if self.is_finite() {
             let has_types = self.cdc.has_types(None);

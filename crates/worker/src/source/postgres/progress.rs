@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::CapturedTable;
 use super::config::Config;
 use super::connection::{Connection, Purpose};
-use super::description::TableRef;
+use super::exclusions::Exclusions;
 use super::pgoutput::Lsn;
 use super::replay_window::{ReplayWindow, Signature, is_from_window};
 use super::server::{self, Identity, Server};
@@ -36,9 +36,8 @@ pub(crate) struct State {
     /// The requested copies, in a checkpoint whose `copies` lack `is_requested`. It is only read.
     #[serde(default, skip_serializing)]
     pub(crate) requested: BTreeSet<String>,
-    /// The OIDs of the excluded tables, each with its entry in `exclude_tables`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) excluded: BTreeSet<TableRef>,
+    #[serde(flatten)]
+    pub(crate) exclusions: Exclusions,
     /// The OIDs of the tables that somebody has removed from the publication.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) removed: BTreeSet<u32>,

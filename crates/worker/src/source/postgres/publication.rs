@@ -117,6 +117,13 @@ pub(crate) fn check(
     version: u32,
 ) -> Result<()> {
     let name = format!("{}.{}", table.schema, table.name);
+    // Today's partitions prove nothing, because a new one inherits a primary key but no replica identity.
+    ensure!(
+        !table.is_partitioned
+            || table.has_immediate_primary_key
+            || !config.selection.rules.is_empty(),
+        "publishing {name} would make PostgreSQL refuse updates and deletes in its new partitions, because it has no primary key, or a deferrable one: add a primary key; or give each partition REPLICA IDENTITY FULL, and add the table to the publication"
+    );
     if let Some(identity_problem) = identity_problem(table, publication, version) {
         bail!(
             "publishing {name} would make PostgreSQL refuse its updates and deletes, because {identity_problem}"
@@ -144,6 +151,14 @@ pub(crate) fn removed(config: &Config) -> String {
     let name = escape_identifier(&config.publication_name);
     format!(
         "the table was removed from the publication {name}, so the source does not add it: add it to that or to exclude_tables"
+    )
+}
+
+/// The problem of a table that is not in the publication, and has the rows of an excluded one.
+pub(crate) fn has_excluded_rows(config: &Config) -> String {
+    let name = escape_identifier(&config.publication_name);
+    format!(
+        "an excluded table is or was its parent or partition: add it to exclude_tables, or, to capture it, add it to the publication {name} and request a copy"
     )
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use postgres_protocol::escape::escape_identifier;
 use tokio::sync::mpsc::{self, Receiver};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::catalog::{CatalogSnapshot, Known};
@@ -17,6 +18,7 @@ use super::changes::Scope;
 use super::changes::{Changes, OUT_OF_ORDER, Transaction};
 use super::connection::{Connection, CopyData, Purpose, sqlstate};
 use super::copier::Copier;
+use super::exclusions::Exclusions;
 use super::feedback::{Feedback, HEARTBEAT};
 use super::pgoutput::TableChange;
 use super::pgoutput::{self, Message};
@@ -47,6 +49,8 @@ struct Stream<'a> {
     catalog: Option<CatalogSnapshot>,
     /// Until the first catalog snapshot is applied, it is unknown which tables need a copy.
     has_applied_catalog: bool,
+    /// Tells the poller which tables it must not add to the publication.
+    exclusions: watch::Sender<Exclusions>,
     feedback: &'a Feedback,
 }
 
@@ -74,8 +78,10 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
     let known = Known {
         oids: tables::known(&tables.baselines),
         removed: tables.progress.current.state.removed.clone(),
+        ..Known::default()
     };
-    let poller = CatalogPoller::new(config, known);
+    let exclusions = watch::Sender::new(tables.progress.current.state.exclusions.clone());
+    let poller = CatalogPoller::new(config, known, exclusions.subscribe());
     let (sender, catalogs) = mpsc::channel(1);
     let mut stream = Stream {
         connection,
@@ -86,6 +92,7 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
         transaction: None,
         catalog: None,
         has_applied_catalog: false,
+        exclusions,
         feedback: &feedback,
     };
     let result = tokio::select! {
@@ -186,14 +193,21 @@ impl Stream<'_> {
             if self.tables.retire_old_rules(catalog_lsn) || rules != self.tables.inherited_rules() {
                 self.changes.forget_rules();
             }
-            self.copier
-                .truncate_detached_children(&mut self.tables, self.publisher)
-                .await?;
+            self.share_exclusions();
             self.has_applied_catalog = true;
             self.tables.repeated.clear();
             self.copier.report(&self.tables);
         }
+        self.tables.end_attached();
+        self.copier
+            .truncate_departed(&mut self.tables, self.publisher)
+            .await?;
         Ok(self.has_applied_catalog && self.copier.step(&mut self.tables, self.publisher).await?)
+    }
+
+    fn share_exclusions(&self) {
+        let exclusions = &self.tables.progress.current.state.exclusions;
+        self.exclusions.send_replace(exclusions.clone());
     }
 
     /// Waits until the broker has all records, reports the position, and saves a checkpoint if one is due.
@@ -201,6 +215,7 @@ impl Stream<'_> {
         self.publisher.flush().await?;
         if self.tables.progress.checkpoints.take_due() {
             self.tables.take_requests(self.publisher).await?;
+            self.share_exclusions();
             self.save().await?;
         } else {
             self.advance();

@@ -8,6 +8,7 @@ use super::baseline::Baseline;
 use super::catalog::{CapturedTable, CatalogSnapshot, KnownOids};
 use super::config::Config;
 use super::description::TableRef;
+use super::exclusions::LinkKind;
 use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::progress::{Progress, State};
@@ -21,8 +22,9 @@ use crate::source::table_state::{Event, TableState};
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
 
-/// A table that no longer inherits from a captured one, so that readers must remove its rows.
-pub(crate) struct DetachedChild {
+/// A table whose rows readers must remove, because it no longer inherits from a captured table, or has become
+/// the partition of one.
+pub(crate) struct DepartedTable {
     pub(crate) name: String,
     pub(crate) topic: String,
 }
@@ -37,7 +39,10 @@ pub(crate) struct Tables<'a> {
     pub(crate) captured: BTreeMap<String, CapturedTable>,
     pub(crate) baselines: Baselines,
     /// The copier publishes a `truncate` for each of these, and clears the list.
-    pub(crate) detached_children: Vec<DetachedChild>,
+    pub(crate) departed: Vec<DepartedTable>,
+    /// The tables that have become partitions of a captured one, with its name. Readers keep their rows until
+    /// they have them from the parent. Meanwhile the baselines stay, so a restarted source finds them again.
+    attached: BTreeMap<String, String>,
     /// The tables that had records after the checkpoint, whose changes this run therefore repeats. The stream
     /// clears this set when it has caught up.
     pub(crate) repeated: BTreeSet<String>,
@@ -81,14 +86,16 @@ impl<'a> Tables<'a> {
             registry,
             captured: BTreeMap::new(),
             baselines,
-            detached_children: Vec::new(),
+            departed: Vec::new(),
+            attached: BTreeMap::new(),
             columns_seen_at: BTreeMap::new(),
             warnings: BTreeSet::new(),
         }
     }
 
-    /// Loads the tables at startup. Baselines are compared only when the stream has caught up.
-    pub(crate) fn begin(&mut self, mut catalog: CatalogSnapshot) -> Result<()> {
+    /// Loads the tables at startup. Baselines are compared only when the stream has caught up. `known` has the
+    /// tables of the newest checkpoint, even if the source starts over.
+    pub(crate) fn begin(&mut self, mut catalog: CatalogSnapshot, known: &KnownOids) -> Result<()> {
         let state = &mut self.progress.current.state;
         load(&mut self.registry, state, &self.baselines, &catalog);
         add_legacy_columns(&mut self.registry.schema_history, &self.baselines);
@@ -101,7 +108,7 @@ impl<'a> Tables<'a> {
                 names.contains(name) || rule.is_none_or(is_selected)
             });
         self.registry.start(std::mem::take(&mut catalog.unfit))?;
-        self.note_exclusions(&catalog);
+        self.note_exclusions(&catalog, known);
         catalog.tables.retain(|it| it.description.is_published);
         let is_new = std::mem::take(&mut self.progress.current.is_new);
         for table in &catalog.tables {
@@ -124,27 +131,28 @@ impl<'a> Tables<'a> {
     }
 
     /// Remembers the excluded and the removed tables by OID, because one that is renamed to `…_backup` must
-    /// stay out.
-    fn note_exclusions(&mut self, catalog: &CatalogSnapshot) {
+    /// stay out. `known` has the tables that the source has captured before.
+    fn note_exclusions(&mut self, catalog: &CatalogSnapshot, known: &KnownOids) {
         let state = &mut self.progress.current.state;
         state.removed.clone_from(&catalog.removed);
-        let excluded = &mut state.excluded;
-        excluded.retain(|TableRef { oid, name }| {
-            self.config
-                .selection
-                .excluded
-                .iter()
-                .any(|rule| rule.name() == *name)
-                && catalog.tables.iter().any(|it| it.description.oid == *oid)
-        });
-        excluded.extend(catalog.excluded.iter().cloned());
+        // The poller keeps the other new parents out of the publication.
+        let is_new_parent = |oid| {
+            let is_published =
+                |it: &CapturedTable| it.description.oid == oid && it.description.is_published;
+            !known.values().any(|it| *it == oid) && catalog.tables.iter().any(is_published)
+        };
+        state.exclusions.note(&catalog.excluded, is_new_parent);
     }
 
-    /// Hides a table that was excluded under another name, unless the user has listed it.
+    /// Whether the table has the rows of an excluded one, and the user has not listed it.
+    pub(crate) fn is_excluded(&self, oid: u32, rule: &Rule) -> bool {
+        !rule.is_listed() && self.progress.current.state.exclusions.contains(oid)
+    }
+
+    /// Hides a table that has the rows of an excluded one.
     pub(crate) fn hide_if_excluded(&mut self, oid: u32, rule: &Rule) {
-        let mut excluded = self.progress.current.state.excluded.iter();
         let name = rule.name();
-        if !rule.is_listed() && excluded.any(|it| it.oid == oid) {
+        if self.is_excluded(oid, rule) {
             self.registry.apply(&name, Event::RenamedFromExcluded);
         } else {
             self.registry.unhide(&name);
@@ -188,13 +196,15 @@ impl<'a> Tables<'a> {
         let baseline = self.baselines.entry(name.clone());
         baseline.or_insert_with(|| Baseline::new(table, catalog));
         let description = &table.description;
-        self.registry.capture(
-            &table.rule,
-            table.topic.clone(),
-            &description.columns_with_ids(),
-            &description.key,
-        );
+        let columns = description.columns_with_ids();
+        self.registry
+            .capture(&table.rule, table.topic.clone(), &columns, &description.key);
         let history = &mut self.registry.schema_history;
+        let is_generated = |column: &str| {
+            let column = description.attribute(column);
+            column.is_some_and(|it| !it.generated.is_empty())
+        };
+        history.note_generated(&name, &columns, is_generated);
         history.note_unsent(&name, description.unsent());
         self.registry.apply(&name, Event::Found);
     }
@@ -204,9 +214,12 @@ impl<'a> Tables<'a> {
         catalog.check_rules(&self.registry.schema_history, |name| {
             !self.baselines.contains_key(name)
         });
+        self.note_exclusions(&catalog, &known(&self.baselines));
         // A table that is about to be published keeps its baseline, and so does one with a problem.
-        self.forget_all_but(&catalog.names());
-        self.note_exclusions(&catalog);
+        let mut kept = catalog.names();
+        self.note_attached(&catalog, &kept);
+        kept.extend(self.attached.keys().cloned());
+        self.forget_all_but(&kept);
         let tables = std::mem::take(&mut catalog.tables);
         let mut problems = std::mem::take(&mut catalog.left_out);
         problems.append(&mut catalog.problems);
@@ -260,6 +273,47 @@ impl<'a> Tables<'a> {
         has_changed
     }
 
+    /// Finds the tables that are missing among the `selected` ones because they have become partitions.
+    fn note_attached(&mut self, catalog: &CatalogSnapshot, selected: &BTreeSet<String>) {
+        self.attached.clear();
+        for (name, baseline) in &self.baselines {
+            if selected.contains(name) || self.registry.is_hidden(name) {
+                continue;
+            }
+            let mut parents = catalog.tables.iter().filter(|parent| {
+                parent.description.is_published
+                    && !self.is_excluded(parent.description.oid, &parent.rule)
+            });
+            if let Some(parent) = parents.find(|it| baseline.is_partition_of(&it.description)) {
+                self.attached.insert(name.clone(), parent.rule.name());
+            } else if catalog.excluded.is(baseline.oid, LinkKind::Descendant) {
+                // The settings exclude its parent, so the end of its capture needs no lasting report.
+                tracing::warn!(
+                    "{name} is no longer captured, because it is a partition of an excluded table"
+                );
+                self.registry.apply(name, Event::RenamedFromExcluded);
+            }
+        }
+    }
+
+    /// Ends the capture of each attached table whose parent has published its rows.
+    pub(crate) fn end_attached(&mut self) {
+        let is_complete = |_: &String, parent: &mut String| {
+            let state = self.registry.state(parent);
+            state.copy().is_none() && state.staleness().is_none()
+        };
+        let ended: Vec<_> = self.attached.extract_if(.., is_complete).collect();
+        for (name, parent) in ended {
+            tracing::info!("{name} is now captured as a partition of {parent}");
+            let settings = self.registry.capture_settings.get(&name);
+            let topic = settings.map(|it| it.topic.clone());
+            self.registry.forget(&name);
+            self.baselines.remove(&name);
+            self.departed
+                .extend(topic.map(|topic| DepartedTable { name, topic }));
+        }
+    }
+
     /// Forgets the tables that the catalog no longer has.
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
         self.registry.report_dropped(|name| kept.contains(name));
@@ -268,7 +322,7 @@ impl<'a> Tables<'a> {
                 && kept.contains(&ancestor.name)
                 && !kept.contains(name)
             {
-                self.detached_children.push(DetachedChild {
+                self.departed.push(DepartedTable {
                     name: name.clone(),
                     topic: ancestor.topic.clone(),
                 });
@@ -322,9 +376,10 @@ impl<'a> Tables<'a> {
                 ));
                 continue;
             };
-            let oid = self.captured.get(name).map(|it| it.description.oid);
-            let excluded = &mut self.progress.current.state.excluded;
-            excluded.retain(|it| Some(it.oid) != oid);
+            if let Some(table) = self.captured.get(name) {
+                let exclusions = &mut self.progress.current.state.exclusions;
+                exclusions.admit(table.description.oid);
+            }
             self.registry.request(name);
         }
         Ok(())

@@ -50,14 +50,17 @@ impl Visibility for snapshot::Snapshot {
 impl Database for Postgres {
     async fn tables(&self, context: &Context) -> Result<(Vec<Table>, Problems)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
-        let mut catalog = catalog::read_when_unlocked(
-            &mut connection,
-            &self.config,
-            &Known::default(),
-            LOCK_WAIT_SECS,
-        )
-        .await?;
         let mut checkpoints = Checkpoints::<State>::open(context, &self.cdc).await?;
+        let newest = checkpoints.newest().await?.unwrap_or_default();
+        let mut known = Known {
+            exclusions: newest.state.exclusions,
+            ..Known::default()
+        };
+        let excluded = &self.config.selection.excluded;
+        known.exclusions.retain_entries(excluded);
+        let mut catalog =
+            catalog::read_when_unlocked(&mut connection, &self.config, &known, LOCK_WAIT_SECS)
+                .await?;
         catalog.check_rules(&checkpoints.newest_schema_history().await?, |_| false);
         let problems = catalog.all_problems(&self.config);
         catalog

@@ -26,6 +26,7 @@ pub(crate) use self::encoder::{Encoder, MAX_RECORD_BYTES};
 use self::pool::{Pool, State};
 use self::queue::MAX_CHAIN;
 use self::recovery::Recovery;
+use super::checkpoint::SinkGroups;
 use super::last_records::{self, Check, LastRecords};
 use crate::broker::{Broker, Partition, check_topic_name, partition_list};
 use crate::context::Context;
@@ -53,6 +54,8 @@ pub(crate) struct Target {
     pub(crate) topic: String,
     pub(crate) config: TopicConfig,
     pub(crate) ordering: Order,
+    /// The sinks that build tables from its topics.
+    pub(crate) sink_groups: SinkGroups,
 }
 
 /// Which records reach the broker in the order in which they were pushed.

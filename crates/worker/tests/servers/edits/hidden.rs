@@ -1,5 +1,6 @@
 //! Hidden values under other names: after a rename, in another case, and in generated columns.
 
+use rivven_test_support::wait::eventually;
 use serde_json::json;
 
 use super::Case;
@@ -10,12 +11,12 @@ use crate::support::cdc::is_stale;
 
 #[tokio::test]
 async fn a_postgres_source_hides_a_column_whose_name_another_has_taken() {
-    cases!(Engine::Postgres; reused, swapped, unlisted, undone, added_again);
+    cases!(Engine::Postgres; reused, swapped, unlisted, undone, added_again, shadow);
 }
 
 #[tokio::test]
 async fn a_mariadb_source_hides_values_under_other_names() {
-    cases!(Engine::Mariadb; related, exact_names, swapped, unlisted, added_again);
+    cases!(Engine::Mariadb; related, exact_names, swapped, unlisted, added_again, shadow);
 }
 
 async fn reused(case: Case<'_>) {
@@ -110,6 +111,42 @@ async fn related(case: Case<'_>) {
     case.assert_hidden(&worker).await;
 }
 
+/// A table that has a generated column is written to under a name that is gone when the source reads that.
+async fn shadow(case: Case<'_>) {
+    case.sql("CREATE TABLE @t (id int PRIMARY KEY, v text, email text, folded text GENERATED ALWAYS AS (lower(email)) STORED); INSERT INTO @t (id, v, email) VALUES (1, 'a', 'classified'); CREATE TABLE @u (id int PRIMARY KEY, v text, email text)").await;
+    let mut worker = case.start(&masking("*", &["email"]));
+    case.verify(&worker, 0).await;
+    let (migration, name) = if case.is_postgres() {
+        (
+            "ALTER TABLE @t RENAME TO @last; ALTER TABLE @last ALTER folded DROP EXPRESSION; UPDATE @last SET v = 'b'; DROP TABLE @last",
+            "last",
+        )
+    } else {
+        (
+            "CREATE TABLE @next LIKE @t; INSERT INTO @next (id, v, email) SELECT id, 'b', email FROM @t; RENAME TABLE @t TO @last, @next TO @t",
+            "next",
+        )
+    };
+    // The history has shown the other table's columns as ordinary.
+    let statements =
+        format!("INSERT INTO @u VALUES (1, 'kept', 'classified'); DROP TABLE @u; {migration}");
+    case.while_stopped(&mut worker, &statements).await;
+    worker.process.restart();
+    worker
+        .process
+        .logs(&format!("changes of {} were skipped", case.stream(name)))
+        .await;
+    if !case.is_postgres() {
+        case.has("t", &["b"]).await;
+    }
+    eventually("the change of the dropped table", async || {
+        let events = case.broker.events(case.name, 0).await;
+        events.iter().any(|it| it["data"]["v"] == "kept")
+    })
+    .await;
+    case.assert_hidden(&worker).await;
+}
+
 /// Capture settings without `hides_related` have let the column through.
 async fn exact_names(case: Case<'_>) {
     case.create("t").await;
@@ -141,7 +178,7 @@ mod long {
 
         #[tokio::test]
         async fn a_mysql_source_hides_values_under_other_names() {
-            cases!(Engine::Mysql; related, swapped);
+            cases!(Engine::Mysql; related, swapped, shadow);
         }
     }
 }

@@ -89,15 +89,28 @@ async fn rebuilds(case: Case<'_>) {
         )
         .await;
     case.sql(
-        "ALTER TABLE plain MODIFY name varchar(255); ALTER TABLE plain FORCE, ALGORITHM = COPY;
-        ALTER TABLE invoices ADD INDEX (n), ADD note text",
+        "SET sql_mode = 'STRICT_ALL_TABLES'; ALTER TABLE people FORCE, ALGORITHM = COPY; SET sql_mode = '';
+        ALTER TABLE plain MODIFY name varchar(255); ALTER TABLE plain FORCE, ALGORITHM = COPY;
+        ALTER TABLE plain ADD INDEX (name), ADD note text; OPTIMIZE TABLE plain",
     )
     .await;
     case.idle(&worker).await;
     assert_eq!(
-        case.history("plain").await + &case.history("invoices").await,
+        case.history("plain").await + &case.history("people").await,
         "II"
     );
+
+    for statement in [
+        "ALTER TABLE invoices ADD note text",
+        "CREATE FULLTEXT INDEX words ON invoices (note)",
+        "OPTIMIZE TABLE plain, invoices",
+        "DROP INDEX words ON invoices",
+    ] {
+        let before = case.history("invoices").await;
+        case.sql(statement).await;
+        case.idle(&worker).await;
+        assert_ne!(case.history("invoices").await, before, "{statement}");
+    }
 
     case.sql(
         "ALTER TABLE invoices MODIFY n int(8) ZEROFILL;

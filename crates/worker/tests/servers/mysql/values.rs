@@ -34,12 +34,13 @@ varchar(9) CHARSET latin2 | 'łódź' | łódź | text
 varchar(9) CHARSET cp1251 | 'да' | да | text
 char(9) CHARSET utf16 | '😀a' | 😀a | text
 text CHARSET utf32 | '😀' | 😀 | text
-varchar(9) CHARSET gbk | '中文' | 中文 | text
+varchar(9) CHARSET gbk | x'd6d061a2e3' | 中a? | text
 varchar(9) CHARSET sjis | '日本ｱa〜−¢' | 日本ｱa〜−¢ | text
 varchar(9) CHARSET big5 | 'ランチa漢堡' | ランチa漢堡 | text
 varchar(9) CHARSET ujis | '日本ｱa〜丂' | 日本ｱa〜丂 | text
 varchar(9) CHARSET gb2312 | '中文a・―' | 中文a・― | text
-varchar(9) CHARSET euckr | '한' | 한 | text
+varchar(9) CHARSET euckr | x'c7d161a2e8' | 한a? | text
+varchar(9) CHARSET cp932 | x'93fa61b18540' | 日aｱ? | text
 text | '日本' | 日本 | text
 char(100) | 'a' | a | text
 varchar(300) | 'b' | b | text

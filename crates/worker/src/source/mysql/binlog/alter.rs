@@ -111,8 +111,11 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
             others.insert(0, Effect::ColumnsChanged { name, changes });
         }
     }
-    if !changes_rows && tokens.list().any(may_rebuild) {
-        others.insert(0, session.rebuild(name.clone()));
+    if !changes_rows
+        && tokens.list().any(may_rebuild)
+        && let Some(rebuild) = session.rebuild(&name)
+    {
+        others.insert(0, rebuild);
     }
     let own = if changes_rows {
         Effect::Rewritten(name)

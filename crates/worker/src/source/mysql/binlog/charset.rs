@@ -12,25 +12,28 @@ use super::bytes::big_endian;
 type Form = &'static [&'static [RangeInclusive<u8>]];
 
 const EUC: &[RangeInclusive<u8>] = &[0xA1..=0xFE];
+const SHIFT_JIS: &[Form] = &[
+    &[&[0xA1..=0xDF]],
+    &[&[0x81..=0x9F, 0xE0..=0xFC], &[0x40..=0x7E, 0x80..=0xFC]],
+];
+const EUC_JP: &[Form] = &[
+    &[&[0x8E..=0x8E], &[0xA1..=0xDF]],
+    &[EUC, EUC],
+    &[&[0x8F..=0x8F], EUC, EUC],
+];
 /// The multi-byte character sets that servers convert differently from browsers, with their forms besides ASCII.
-const MULTI_BYTE: [(&str, &[Form]); 4] = [
+const MULTI_BYTE: [(&str, &[Form]); 8] = [
     ("big5", &[&[&[0xA1..=0xF9], &[0x40..=0x7E, 0xA1..=0xFE]]]),
+    ("cp932", SHIFT_JIS),
+    ("eucjpms", EUC_JP),
+    (
+        "euckr",
+        &[&[&[0x81..=0xFE], &[0x41..=0x5A, 0x61..=0x7A, 0x81..=0xFE]]],
+    ),
     ("gb2312", &[&[&[0xA1..=0xF7], EUC]]),
-    (
-        "sjis",
-        &[
-            &[&[0xA1..=0xDF]],
-            &[&[0x81..=0x9F, 0xE0..=0xFC], &[0x40..=0x7E, 0x80..=0xFC]],
-        ],
-    ),
-    (
-        "ujis",
-        &[
-            &[&[0x8E..=0x8E], &[0xA1..=0xDF]],
-            &[EUC, EUC],
-            &[&[0x8F..=0x8F], EUC, EUC],
-        ],
-    ),
+    ("gbk", &[&[&[0x81..=0xFE], &[0x40..=0x7E, 0x80..=0xFE]]]),
+    ("sjis", SHIFT_JIS),
+    ("ujis", EUC_JP),
 ];
 const MAX_CODE_BYTES: usize = 3;
 

@@ -34,7 +34,8 @@ pub(crate) enum Effect {
         from: Name,
         to: Name,
     },
-    /// The table's definition has changed, but not its rows.
+    /// The table's definition has changed, but not its stored values. The server may have copied the table, and
+    /// so computed its generated columns again, with the session's time zone.
     Altered(Name),
     /// A unique index may have come or gone. Without a primary key, one of those is the table's key.
     Reindexed(Name),
@@ -48,8 +49,8 @@ pub(crate) enum Effect {
         name: Name,
         changes: Vec<ColumnChange>,
     },
-    /// The server may have copied the table in strict mode. That keeps the stored values, but computes generated
-    /// columns again, with the session's time zone and the new definitions of their inputs.
+    /// The server may have copied the table outside of strict mode. That clears each date that the session's mode
+    /// does not allow, such as `1980-00-00`.
     Rebuilt(Name),
     /// DDL has changed the table's rows.
     Rewritten(Name),
@@ -92,14 +93,9 @@ impl Session<'_> {
         Some(Name { schema, table })
     }
 
-    /// The effect of a statement for which the server may copy the table. Outside of strict mode, the copy
-    /// clears each date that the session's mode does not allow, such as `1980-00-00`.
-    pub(super) fn rebuild(self, name: Name) -> Effect {
-        if self.sql_mode & STRICT == 0 {
-            Effect::Rewritten(name)
-        } else {
-            Effect::Rebuilt(name)
-        }
+    /// The further effect of a statement for which the server may copy the table.
+    pub(super) fn rebuild(self, name: &Name) -> Option<Effect> {
+        (self.sql_mode & STRICT == 0).then(|| Effect::Rebuilt(name.clone()))
     }
 
     pub(super) fn column(self, tokens: Tokens<'_>) -> Option<Column> {

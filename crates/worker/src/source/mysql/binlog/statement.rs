@@ -6,16 +6,15 @@ use super::tokens::{self, Token, Tokens};
 
 /// Statements that change no table, and the kinds of objects whose DDL changes none.
 const HARMLESS: [&str; 3] = [
-    "GRANT|REVOKE|FLUSH|OPTIMIZE|RELEASE|XA|INSTALL|UNINSTALL",
+    "GRANT|REVOKE|FLUSH|RELEASE|XA|INSTALL|UNINSTALL",
     "ANALYZE TABLE|TABLES",
     "SET PASSWORD|DEFAULT",
 ];
-const HARMLESS_OBJECTS: [&str; 4] = [
+const HARMLESS_OBJECTS: [&str; 3] = [
     "USER|ROLE|DATABASE|SCHEMA|SERVER|INSTANCE|TABLESPACE|UNDO|LOGFILE|RESOURCE",
     "VIEW|TRIGGER|EVENT|PROCEDURE|FUNCTION|AGGREGATE|PACKAGE|LIBRARY|SEQUENCE|TEMPORARY",
     // These come before the kind of a view or a routine.
     "ALGORITHM|DEFINER|SQL|JSON",
-    "FULLTEXT|SPATIAL|VECTOR",
 ];
 
 #[derive(Debug, PartialEq)]
@@ -148,6 +147,11 @@ fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> 
     if tokens.eat("ALTER") {
         return alter::effects(tokens, session);
     }
+    if tokens.eat("OPTIMIZE") {
+        tokens.eat("NO_WRITE_TO_BINLOG|LOCAL");
+        tokens.eat("TABLE|TABLES");
+        return Some(names(tokens).into_iter().map(Effect::Altered).collect());
+    }
     if tokens.eat("REPAIR TABLE|TABLES") {
         return Some(names(tokens).into_iter().map(Effect::Rewritten).collect());
     }
@@ -161,7 +165,9 @@ fn index_effects(
     effect: fn(Name) -> Effect,
 ) -> Option<Vec<Effect>> {
     let name = session.name(&mut tokens)?;
-    let rebuild = alter::asks_for_copy(tokens).then(|| session.rebuild(name.clone()));
+    let rebuild = session
+        .rebuild(&name)
+        .filter(|_| alter::asks_for_copy(tokens));
     Some([effect(name)].into_iter().chain(rebuild).collect())
 }
 
@@ -173,7 +179,7 @@ fn create(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
         )]);
     }
     let is_unique = tokens.starts_with("UNIQUE");
-    if tokens.eat("INDEX") || tokens.eat("UNIQUE INDEX") {
+    if tokens.eat("INDEX") || tokens.eat("UNIQUE|FULLTEXT|SPATIAL|VECTOR INDEX") {
         tokens.until("ON");
         let effect = if is_unique || replaces {
             Effect::Reindexed

@@ -58,6 +58,46 @@ async fn start_offsets_are_committed_once_in_every_partition() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_source_learns_of_the_sinks_that_build_tables_from_its_topics() {
+    let world = crate::one_broker::running().await;
+    let sink = |name: &str, connector: &str, topic: &str, config: Value| json!({ "name": name, "connector": connector, "topics": [topic], "consumerGroup": name, "config": config });
+    let search = |name, topic, index: &str| {
+        let config = json!({ "urls": ["https://search.example"], "index": index });
+        sink(name, "elasticsearch", topic, config)
+    };
+    let mut spec = postgres("first");
+    spec["image"] = json!("bundled");
+    let mut sinks = vec![
+        search("rows", "t*", "shop"),
+        search("other", "other.*", "shop"),
+        search("daily", "t", "shop-{date}"),
+        search("log", "t", "shop"),
+        search("latest", "t", "shop"),
+        sink(
+            "lake",
+            "s3",
+            "t",
+            json!({ "bucket": "b", "layout": "tables" }),
+        ),
+        sink("archive", "s3", "t", json!({ "bucket": "b" })),
+    ];
+    sinks[3]["config"]["document_id"] = json!("offset");
+    sinks[4]["startOffset"] = json!("latest");
+    spec["sinks"] = json!(sinks);
+    apply(&world, spec).await;
+    let is_config = |it: &Value| it["metadata"]["name"] == "rivven-connect-p-config";
+    let config = world.sim.select("configmaps", is_config).remove(0);
+    let mut files = config["data"].as_object().unwrap().iter();
+    let (_, file) = files
+        .find(|(name, _)| name.starts_with("worker-0"))
+        .unwrap();
+    let file: Value = serde_json::from_str(file.as_str().unwrap()).unwrap();
+    assert_eq!(file["sinks"].as_object().unwrap().len(), sinks.len());
+    let groups = json!({ "lake": ["t"], "rows": ["t*"] });
+    assert_eq!(file["sources"]["db"]["copy_for_groups"], groups);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_orphaned_replication_slot_causes_a_warning() {
     let world = one_of_each().await;
     let warnings = || world.warnings("ReplicationSlotKept");

@@ -19,6 +19,7 @@ use super::objects::{Monitor, compare_connect, read_monitor};
 use super::restart::restarted_at;
 use super::scope::Scope;
 use super::secrets::{emptied_secrets, worker_secrets};
+use super::table_sinks::request_copies;
 use super::topics::to_create;
 use super::view::{Objects, Rendered, sink_id};
 use super::worker_tls;
@@ -124,6 +125,7 @@ impl Desired {
         );
         if scope.has_own_worker(&connect.spec) {
             add_start_times(&starts, &mut checked);
+            request_copies(&mut checked);
         }
         let Rendering {
             mut objects,

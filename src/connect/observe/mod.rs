@@ -25,6 +25,7 @@ mod secrets;
 mod server_ids;
 mod slots;
 mod spec;
+mod table_sinks;
 mod tables;
 mod topics;
 mod transport;

@@ -1,6 +1,6 @@
 //! Translates a connector's spec into worker configuration, with secrets as environment variables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::connect::{Connector, Role};
@@ -35,6 +35,28 @@ impl Translated {
     /// Has the bundled worker read a topic from its first record, if it has none from before this time.
     pub(crate) fn read_new_topics(&mut self, since: DateTime<Utc>) {
         self.entry.put(&["new_topics_since"], json!(since).into());
+    }
+
+    /// Whether this is a sink that builds tables from the first record of its topics: a lake, or a search index
+    /// that is not a log.
+    pub(crate) fn builds_tables(&self) -> bool {
+        let text = |path: &[&str]| match self.entry.at(path) {
+            Some(Node::Plain(value)) => value.as_str(),
+            _ => None,
+        };
+        let has_date = |index: &str| index.contains("{date}") || index.starts_with('<');
+        let is_log = text(&["config", "document_id"]) == Some("offset")
+            || text(&["config", "index"]).is_some_and(has_date);
+        let keeps_rows = text(&["connector"]) == Some("elasticsearch")
+            && text(&["start_offset"]) == Some("earliest")
+            && !is_log;
+        keeps_rows || text(&["config", "layout"]) == Some("tables")
+    }
+
+    /// Has a source of the bundled worker copy its tables once for each of these consumer groups, if the topics
+    /// that the group reads have lost their beginning.
+    pub(crate) fn copy_for(&mut self, groups: &BTreeMap<&str, BTreeSet<&str>>) {
+        self.entry.put(&["copy_for_groups"], json!(groups).into());
     }
 
     /// Tells the bundled worker which settings come from this Secret, so that its errors can say so.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use crate::paths;
 use crate::progress::step;
@@ -68,17 +68,29 @@ pub(crate) fn missing<'a>(packages: &[&'a str]) -> Vec<&'a str> {
 fn is_installed(package: &str) -> bool {
     if package == POSTGRESQL {
         // Any version will do, and the package would add the newest beside it.
-        let mut versions = fs::read_dir("/usr/lib/postgresql")
-            .into_iter()
-            .flatten()
-            .flatten();
-        return versions.any(|version| version.path().join("bin/initdb").exists());
+        return postgres_version().is_some();
     }
     let status =
         program("dpkg-query").args(["--show", "--showformat=${db:Status-Status}\n", package]);
     status
         .read()
         .is_ok_and(|status| status.lines().any(|line| line == "installed"))
+}
+
+/// The newest major version of PostgreSQL that is installed.
+fn postgres_version() -> Option<String> {
+    let versions = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
+    versions
+        .filter(|version| version.path().join("bin/initdb").exists())
+        .filter_map(|version| version.file_name().into_string().ok())
+        .max()
+}
+
+pub(crate) fn postgres_extensions() -> Result<()> {
+    install(&[POSTGRESQL])?;
+    let version = postgres_version().context("PostgreSQL is not in /usr/lib/postgresql")?;
+    let [repack, partman] = ["repack", "partman"].map(|it| format!("postgresql-{version}-{it}"));
+    install(&[&repack, &partman])
 }
 
 pub(crate) fn install(packages: &[&str]) -> Result<()> {

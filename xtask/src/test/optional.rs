@@ -9,7 +9,7 @@ use anyhow::Result;
 use super::mode::Mode;
 use super::programs::{Program, is_in_module};
 use crate::shell::program;
-use crate::tools;
+use crate::{debian, tools};
 
 pub(super) struct Optional {
     name: &'static str,
@@ -30,9 +30,15 @@ pub(super) const NEWEST_POSTGRES: Optional = Optional {
     installer: "micromamba",
     install: || tools::newest_postgres().map(drop),
 };
-const ALL: [Optional; 7] = [
+const ALL: [Optional; 8] = [
     MYSQL,
     NEWEST_POSTGRES,
+    Optional {
+        name: "pg_repack and pg_partman",
+        module: "with_postgres_extensions",
+        installer: "apt-get",
+        install: debian::postgres_extensions,
+    },
     Optional {
         name: "Helm 4",
         module: "with_helm_4",

@@ -2,6 +2,7 @@
 
 mod copies;
 mod ddl;
+mod extensions;
 mod failover;
 mod hidden_keys;
 mod publications;

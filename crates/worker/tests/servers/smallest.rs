@@ -2,18 +2,16 @@
 //! and a destination, so all else is a default.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashSet};
 
 use rivven_test_support::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
-use crate::support::lake::{Lake, Readers, Rows, columns};
+use crate::support::destinations::Destinations;
+use crate::support::lake::{Readers, Rows, columns};
 use crate::support::mysql::{Flavor, Mysql};
 use crate::support::postgres::Postgres;
-use crate::support::process::client;
-use crate::support::receiver::{Receiver, accept};
-use crate::support::search;
+use crate::support::receiver::accept;
 use crate::support::worker::Worker;
 
 const TOPIC: &str = "cdc.events";
@@ -80,91 +78,36 @@ impl Database {
     }
 }
 
-struct Destinations {
-    lake: Lake,
-    search: String,
-    receiver: Receiver,
+/// A table's documents. The index may have nothing but rows.
+async fn searchable(destinations: &Destinations, table: &str) -> Rows {
+    let rows = destinations
+        .searchable()
+        .await
+        .remove(&format!("shop.{table}"));
+    rows.unwrap_or_default()
 }
 
-fn sorted(rows: impl Iterator<Item = Value>) -> Rows {
-    let mut rows: Rows = rows.map(|it| serde_json::from_value(it).unwrap()).collect();
-    rows.sort();
-    rows
-}
-
-impl Destinations {
-    fn sinks(&self) -> Value {
-        let login = &self.lake.minio.sink("", "")["config"]["s3"];
-        let sink = |connector, config| json!({ "connector": connector, "topics": [TOPIC], "consumer_group": connector, "config": config });
-        json!({
-            "lake": sink("s3", json!({ "bucket": "lake", "prefix": "tables", "layout": "tables", "s3": login })),
-            "search": sink("elasticsearch", json!({ "urls": [self.search], "index": "shop" })),
-            "http": sink("http", json!({ "url": self.receiver.url() })),
-        })
-    }
-
-    /// A table's documents. The index may have nothing but rows.
-    async fn searchable(&self, table: &str) -> Rows {
-        let post = |action| {
-            client()
-                .post(format!("{}/shop/{action}", self.search))
-                .send()
-        };
-        post("_refresh").await.unwrap();
-        let found = post("_search").await.unwrap().text().await.unwrap();
-        let found: Value = serde_json::from_str(&found).unwrap();
-        let row = |hit: &Value| {
-            let mut document = hit["_source"].clone();
-            let stamp = document.as_object_mut().unwrap().remove("_rivven");
-            let stamp = stamp.unwrap_or_else(|| panic!("{document} is no row"));
-            (stamp["table"] == format!("shop.{table}")).then_some(document)
-        };
-        let hits = found["hits"]["hits"].as_array().into_iter().flatten();
-        sorted(hits.filter_map(row))
-    }
-
-    /// The table of a receiver that drops duplicates as the manual says, and applies all else as it arrives.
-    fn received(&self, table: &str) -> Rows {
-        let (mut rows, mut seen) = (BTreeMap::new(), HashSet::new());
-        for body in self.receiver.bodies() {
-            let change = serde_json::from_str::<Value>(&body).unwrap()["data"].take();
-            let metadata = &change["metadata"];
-            if change["stream"] != format!("shop.{table}")
-                || !seen
-                    .insert([&metadata["position"], &metadata["sequence"]].map(Value::to_string))
-            {
-                continue;
-            }
-            let row = change["data"].get("after").unwrap_or(&change["data"]);
-            match change["event_type"].as_str().unwrap() {
-                "truncate" => rows.clear(),
-                "delete" => drop(rows.remove(&row["id"].to_string())),
-                _ => drop(rows.insert(row["id"].to_string(), row.clone())),
-            }
-        }
-        sorted(rows.into_values())
-    }
-
-    async fn equal(&self, readers: &mut Readers, table: &str, rows: &Rows) {
-        let what = |destination| format!("{table} in the {destination}");
-        eventually(&what("receiver"), async || self.received(table) == *rows).await;
-        eventually(&what("index"), async || {
-            self.searchable(table).await == *rows
-        })
-        .await;
-        eventually(&what("lake"), async || {
-            readers.view(&format!("shop.{table}")).await.as_ref() == Ok(rows)
-        })
-        .await;
-    }
+async fn await_equal(destinations: &Destinations, readers: &mut Readers, table: &str, rows: &Rows) {
+    let (what, stream) = (
+        |destination| format!("{table} in the {destination}"),
+        format!("shop.{table}"),
+    );
+    eventually(&what("receiver"), async || {
+        destinations.received().get(&stream) == Some(rows)
+    })
+    .await;
+    eventually(&what("index"), async || {
+        searchable(destinations, table).await == *rows
+    })
+    .await;
+    eventually(&what("lake"), async || {
+        readers.view(&stream).await.as_ref() == Ok(rows)
+    })
+    .await;
 }
 
 async fn run(broker: Broker, database: Database, partitions: u32) {
-    let destinations = Destinations {
-        lake: Lake::start().await,
-        search: search::start().await,
-        receiver: Receiver::start(accept).await,
-    };
+    let destinations = Destinations::start().await;
     database
         .sql(
             "CREATE TABLE shop.orders (id int PRIMARY KEY, total int, note varchar(9));
@@ -178,17 +121,17 @@ async fn run(broker: Broker, database: Database, partitions: u32) {
     broker.events(TOPIC, LASTING_ORDERS as usize + 40).await;
 
     // The sinks start after the snapshot.
-    let mut sinks = Worker::start(&broker, json!({ "sinks": destinations.sinks() }));
+    let mut sinks = Worker::start(&broker, json!({ "sinks": destinations.sinks(TOPIC) }));
     let mut readers = destinations.lake.readers();
     let orders = database.rows("orders", &["id", "total"]).await;
     eventually("the first rows", async || {
-        destinations.searchable("orders").await.len() == orders.len()
+        searchable(&destinations, "orders").await.len() == orders.len()
     })
     .await;
 
     let is_done = Cell::new(false);
     let search = eventually("the end", async || {
-        let found = destinations.searchable("orders").await;
+        let found = searchable(&destinations, "orders").await;
         let ids = found
             .iter()
             .map(|row| row["id"].as_ref().unwrap().parse::<u32>().unwrap());
@@ -228,7 +171,7 @@ async fn run(broker: Broker, database: Database, partitions: u32) {
         sinks.process.restart();
         for (table, columns) in TABLES {
             let rows = database.rows(table, columns).await;
-            destinations.equal(&mut readers, table, &rows).await;
+            await_equal(&destinations, &mut readers, table, &rows).await;
         }
         is_done.set(true);
     };

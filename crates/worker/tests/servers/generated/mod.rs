@@ -11,6 +11,7 @@ mod hidden;
 mod lake;
 mod marks;
 mod new_broker;
+mod ordinary;
 mod replay;
 mod settings;
 mod steps;

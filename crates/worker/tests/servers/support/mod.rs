@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod broker;
 pub(crate) mod cdc;
 pub(crate) mod certificate;
+pub(crate) mod destinations;
 pub(crate) mod lake;
 pub(crate) mod minio;
 pub(crate) mod mysql;

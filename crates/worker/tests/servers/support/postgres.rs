@@ -39,16 +39,17 @@ fn user() -> u32 {
 
 /// The folder `bin` of the version that most tests use.
 pub(crate) fn default_programs() -> PathBuf {
-    let newest = || {
-        let versions = std::fs::read_dir("/usr/lib/postgresql")
-            .expect("install postgresql, or set RIVVEN_POSTGRES");
-        versions
-            .map(|version| version.unwrap().path().join("bin"))
-            .filter(|bin| bin.join("initdb").exists())
-            .max()
-            .unwrap()
-    };
-    std::env::var_os("RIVVEN_POSTGRES").map_or_else(newest, PathBuf::from)
+    std::env::var_os("RIVVEN_POSTGRES").map_or_else(programs_of_debian, PathBuf::from)
+}
+
+pub(crate) fn programs_of_debian() -> PathBuf {
+    let versions = std::fs::read_dir("/usr/lib/postgresql")
+        .expect("install postgresql, or set RIVVEN_POSTGRES");
+    versions
+        .map(|version| version.unwrap().path().join("bin"))
+        .filter(|bin| bin.join("initdb").exists())
+        .max()
+        .unwrap()
 }
 
 pub(crate) fn programs_of_18() -> PathBuf {
@@ -207,18 +208,18 @@ impl Postgres {
         postgres
     }
 
+    /// A program of the server's folder `bin`, with the options that connect it.
+    pub(crate) fn client(&self, name: &str) -> Command {
+        let mut client = command(self.programs.join(name));
+        client
+            .args(["-Upostgres", "-p", &self.address.port().to_string(), "-h"])
+            .arg(self.data.path());
+        client
+    }
+
     pub(crate) fn psql(&self, sql: &str) -> Command {
-        let mut psql = command(self.programs.join("psql"));
-        psql.args([
-            "-XqtA",
-            "-Upostgres",
-            "-p",
-            &self.address.port().to_string(),
-            "-c",
-            sql,
-            "-h",
-        ])
-        .arg(self.data.path());
+        let mut psql = self.client("psql");
+        psql.args(["-XqtA", "-c", sql]);
         psql
     }
 

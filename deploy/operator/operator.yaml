@@ -100,8 +100,8 @@ rules:
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
-  # get: one of a needed name that carries no label of ours. create: one that a backup is written to before its broker
-  # starts. patch: growing. delete: the volume of a broker that has left for good.
+  # get: one of a needed name that carries no label of ours. create: that of a single broker, before its
+  # StatefulSet. patch: growing. delete: the volume of a broker that has left for good.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, watch, create, patch, delete]

@@ -175,30 +175,47 @@ impl Changes {
             .last_relation
             .take()
             .filter(|it| scope == Scope::Row && *it != oid);
-        if partition.is_some() {
+        if let Some(leaf) = partition {
             let table = Partitioned {
                 relation_lsn: position,
                 is_ignored: false,
             };
             self.partitioned.insert(oid, table);
             self.check_name(oid, tables);
+            Box::pin(self.check_partition(oid, leaf, tables)).await?;
         }
         let streamed = self.streamed.get(&oid).context(OUT_OF_ORDER)?;
-        let mut baselines = tables.baselines.iter();
-        if let Some((name, _)) =
-            partition.and_then(|leaf| baselines.find(|(_, it)| it.oid != oid && it.has_leaf(leaf)))
-        {
-            tables.registry.invalidate(
-                &name.clone(),
-                "it was written to as a partition of another table",
-            );
-        }
         if let Some((partition, streamed)) = partition.zip(streamed.as_ref())
             && let Some(baseline) = tables.baselines.get_mut(&streamed.name)
         {
             baseline.note_leaf(partition, position);
         }
         Ok(streamed.as_ref().map(|streamed| &*streamed.name))
+    }
+
+    /// Handles a row of `parent` in a partition that may be captured under another name.
+    async fn check_partition(
+        &mut self,
+        parent: u32,
+        leaf: u32,
+        tables: &mut Tables<'_>,
+    ) -> Result<()> {
+        let exclusions = &mut tables.progress.current.state.exclusions;
+        exclusions.note_partition(parent, leaf);
+        let mut baselines = tables.baselines.iter();
+        let Some((name, baseline)) =
+            baselines.find(|(_, it)| it.oid != parent && it.has_leaf(leaf))
+        else {
+            return Ok(());
+        };
+        let (name, oid) = (name.clone(), baseline.oid);
+        // The copy would otherwise publish an excluded parent's rows before the next catalog snapshot.
+        if let Some(rule) = tables.captured.get(&name).map(|it| it.rule.clone()) {
+            self.check_exclusion(oid, &rule, true, tables).await?;
+        }
+        let cause = "it was written to as a partition of another table";
+        tables.registry.invalidate(&name, cause);
+        Ok(())
     }
 
     /// Builds the encoder for a table, unless it is not selected. Rules match by name, so that changes of a

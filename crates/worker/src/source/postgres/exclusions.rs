@@ -140,6 +140,15 @@ impl Exclusions {
         }
     }
 
+    /// Remembers a partition that the stream has shown. It may be detached before the catalog is read.
+    pub(crate) fn note_partition(&mut self, parent: u32, partition: u32) {
+        let named = self.named.iter().find(|it| it.oid == parent);
+        if let Some(TableRef { name, .. }) = named.filter(|_| !self.admitted.contains(&partition)) {
+            let relatives = self.relatives.entry(name.clone()).or_default();
+            relatives.insert(partition);
+        }
+    }
+
     /// Finds the tables that are connected with `entries` or with the remembered tables. With `only`, it returns
     /// just that table. The query waits for no lock, so a long migration does not stop the stream.
     pub(crate) async fn look_up(

@@ -11,12 +11,23 @@ use crate::support::cdc::is_stale;
 
 #[tokio::test]
 async fn a_postgres_source_hides_a_column_whose_name_another_has_taken() {
-    cases!(Engine::Postgres; reused, swapped, unlisted, undone, added_again, shadow);
+    cases!(Engine::Postgres; reused, swapped, unlisted, undone, added_again);
+}
+
+/// The case masks a column in every table, so it cannot share its database.
+#[tokio::test]
+async fn a_postgres_source_withholds_the_generated_column_of_a_table_that_is_gone() {
+    cases!(Engine::Postgres; shadow);
+}
+
+#[tokio::test]
+async fn a_mariadb_source_withholds_the_generated_column_of_a_table_that_is_gone() {
+    cases!(Engine::Mariadb; shadow);
 }
 
 #[tokio::test]
 async fn a_mariadb_source_hides_values_under_other_names() {
-    cases!(Engine::Mariadb; related, exact_names, swapped, unlisted, added_again, shadow);
+    cases!(Engine::Mariadb; related, exact_names, swapped, unlisted, added_again);
 }
 
 async fn reused(case: Case<'_>) {
@@ -113,7 +124,7 @@ async fn related(case: Case<'_>) {
 
 /// A table that has a generated column is written to under a name that is gone when the source reads that.
 async fn shadow(case: Case<'_>) {
-    case.sql("CREATE TABLE @t (id int PRIMARY KEY, v text, email text, folded text GENERATED ALWAYS AS (lower(email)) STORED); INSERT INTO @t (id, v, email) VALUES (1, 'a', 'classified'); CREATE TABLE @u (id int PRIMARY KEY, v text, email text)").await;
+    case.sql("CREATE TABLE @t (id int PRIMARY KEY, v text, email text, folded text GENERATED ALWAYS AS (lower(email)) STORED); INSERT INTO @t (id, v, email) VALUES (1, 'a', 'classified'); CREATE TABLE @u (id int PRIMARY KEY, v text, email text); CREATE TABLE @stays (id int PRIMARY KEY)").await;
     let mut worker = case.start(&masking("*", &["email"]));
     case.verify(&worker, 0).await;
     let (migration, name) = if case.is_postgres() {
@@ -178,7 +189,12 @@ mod long {
 
         #[tokio::test]
         async fn a_mysql_source_hides_values_under_other_names() {
-            cases!(Engine::Mysql; related, swapped, shadow);
+            cases!(Engine::Mysql; related, swapped);
+        }
+
+        #[tokio::test]
+        async fn a_mysql_source_withholds_the_generated_column_of_a_table_that_is_gone() {
+            cases!(Engine::Mysql; shadow);
         }
     }
 }

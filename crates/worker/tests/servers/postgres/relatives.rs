@@ -54,7 +54,11 @@ async fn move_excluded_rows(cdc: &Cdc) -> Worker {
         CREATE TABLE repack.log (id int PRIMARY KEY, note text); INSERT INTO repack.log VALUES (1, 'classified')",
     );
     cdc.catches_up("second").await;
-    assert_eq!(stale_tables(&worker).await, ["parent"]);
+    // `audit_2` is listed too, until the catalog shows that it is no table of its own.
+    eventually("only the new parent", async || {
+        stale_tables(&worker).await == ["parent"]
+    })
+    .await;
 
     assert_eq!(worker.process.terminate().await, Some(0));
     database.sql(

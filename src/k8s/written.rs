@@ -55,12 +55,12 @@ pub(crate) struct Change(PendingWrite);
 impl Change {
     /// Returns `None` if the kind is not watched.
     pub(crate) fn of(caches: &Caches, kind: &str, namespace: &str, name: String) -> Option<Self> {
-        let cached = caches.version(kind, namespace, &name)?;
+        let version = caches.version(kind, namespace, &name)?;
         Some(Self(PendingWrite {
             kind: kind.to_owned(),
             namespace: namespace.to_owned(),
             name,
-            stale_versions: cached..cached + 1,
+            stale_versions: version..version + 1,
             at: Instant::now(),
         }))
     }

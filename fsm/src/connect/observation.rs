@@ -230,6 +230,7 @@ pub struct Edit {
 
 /// Everything that a decision depends on.
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Observation {
     pub meta: Meta,
     /// When the object was created.

@@ -85,7 +85,7 @@ async fn a_stateful_set_with_a_foreign_finalizer_stays_and_blocks_nothing() {
     let mut world = Fixture::read(FIXTURE).load();
     let set_finalizers = |world: &World, finalizers: Value| {
         world.edit(SETS, "rivven-x", |it| {
-            it["metadata"]["finalizers"] = finalizers
+            it["metadata"]["finalizers"] = finalizers;
         });
     };
     set_finalizers(&world, json!(["example.com/hold"]));
@@ -129,7 +129,7 @@ async fn no_pod_stops_while_a_finalizer_keeps_its_deleted_stateful_set() {
     assert_message(&status(&world), "example.com/hold");
 
     world.edit(SETS, "rivven-x", |it| {
-        it["metadata"]["finalizers"] = json!([])
+        it["metadata"]["finalizers"] = json!([]);
     });
     restarted(&world, &before).await;
 }

@@ -199,7 +199,8 @@ impl World {
     fn settled(mut self) -> Reason {
         (self.seen.spec.paused, self.seen.spec.stopped) = (false, false);
         for _ in 0..10 {
-            self = self.observed().reconcile().pop().unwrap();
+            let world = self.observed();
+            self = world.reconcile().pop().unwrap_or(world);
             for event in KUBERNETES {
                 event(&mut self);
             }

@@ -15,11 +15,17 @@ pub(super) async fn apply(notes: &Notes<'_>, order: &str) -> Result<()> {
         return Ok(());
     }
     let Notes { cluster, table, .. } = notes;
-    let older = all_of(&[
+    let superseded = all_of(&[
         stamp_is("table", &table.name),
         stamp_compares("order", "lt", order),
     ]);
-    queries::delete(cluster, &table.index, &table.name, &older).await?;
+    queries::delete(cluster, &table.index, &table.name, &superseded).await?;
     notes.put(Note::LastTruncate, &table.stamp(order)).await?;
-    queries::delete(cluster, &deleted_index(&table.index), &table.name, &older).await
+    queries::delete(
+        cluster,
+        &deleted_index(&table.index),
+        &table.name,
+        &superseded,
+    )
+    .await
 }

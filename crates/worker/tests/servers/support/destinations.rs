@@ -26,7 +26,9 @@ fn by_stream(rows: impl Iterator<Item = (String, Value)>) -> Tables {
         let parsed = parsed.unwrap_or_else(|_| [("id".to_owned(), Some(row.to_string()))].into());
         tables.entry(stream).or_default().push(parsed);
     }
-    tables.values_mut().for_each(|rows| rows.sort());
+    for rows in tables.values_mut() {
+        rows.sort();
+    }
     tables
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use rivven_e2e::variable;
 use rivven_operator::api::{RivvenCluster, RivvenConnect, RivvenTopic, crds};
-use rivven_sim::{Session, Sim};
+use rivven_sim::{Entry, Session, Sim, Verb};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ const METRICS: &str = "127.0.0.1:8180";
 const LIMIT: Duration = Duration::from_mins(20);
 /// The minimum pause between two runs of the simulated controllers.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The operator counts as idle after this long with no request and under 10% of one core.
+/// The operator counts as idle after this long with no request but for Secrets, and under 10% of one core.
 const QUIET: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +60,9 @@ pub async fn run(clusters: u32, setup: Setup) -> Result<Outcome> {
     let second = Operator::start(sim.session("second")).await?;
     let restart_seconds = second.idle(clusters + topics + connectors).await?;
     let writes = sim.log().of("second").only(|entry| entry.verb.writes());
+    for write in writes.lines().iter().take(20) {
+        eprintln!("after the restart: {write}");
+    }
     Ok(Outcome {
         clusters,
         topics,
@@ -187,7 +190,9 @@ impl Operator {
 
     /// Returns the seconds from the operator's start until it is idle and reports all `objects` as Ready.
     async fn idle(&self, objects: usize) -> Result<f64> {
-        let requests = || self.session.sim().log().0.len();
+        // An idle operator rereads Secrets, and with enough clusters it never pauses for long.
+        let counts = |it: &Entry| it.verb != Verb::Get || it.key.plural != "secrets";
+        let requests = || self.session.sim().log().only(counts).0.len();
         while self.began.elapsed() < LIMIT {
             let (since, before) = (self.began.elapsed(), requests());
             let cpu = usage::cpu_seconds(self.pid)?;

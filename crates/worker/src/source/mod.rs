@@ -36,8 +36,8 @@ use anyhow::{Result, bail};
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::checkpoint::SinkGroups;
 use self::publisher::{Order, Target, TopicConfig};
+use self::selection::SinkGroups;
 use crate::broker::check_topic_name;
 use crate::config::parse;
 use crate::connector::Connector;

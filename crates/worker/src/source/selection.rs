@@ -1,6 +1,6 @@
 //! The settings that select tables, columns and existing rows, for both databases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde::Deserialize;
@@ -13,6 +13,9 @@ use crate::broker::check_topic_name;
 use crate::config::parse;
 use crate::database::MaskedColumn;
 use crate::status::Status;
+
+/// The setting `copy_for_groups`: the names and patterns of the topics that each consumer group reads.
+pub(crate) type SinkGroups = BTreeMap<String, Vec<String>>;
 
 /// The name of the entry of `tables` whose rules apply to every table.
 pub(crate) const WILDCARD: &str = "*";

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use super::bulk::Version;
 use super::cluster::{Cluster, Request};
 use super::mapping::Mapping;
-use super::unfinished::Unfinished;
 use crate::json_array::serialize_as_array;
 
 /// The field of a document that holds its [`Stamp`].
@@ -51,7 +50,7 @@ pub(super) struct Stamp {
     pub(super) active_at: Option<i64>,
     /// Only in the note of that name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) unfinished: Option<Box<Unfinished>>,
+    pub(super) unfinished: Option<Box<Value>>,
 }
 
 impl Stamp {

@@ -29,7 +29,8 @@ impl Unfinished {
         let stored = notes
             .get(Note::Unfinished)
             .and_then(|it| it.unfinished.as_ref());
-        stored.map(|it| (**it).clone()).unwrap_or_default()
+        let parsed = stored.and_then(|it| Self::deserialize(&**it).ok());
+        parsed.unwrap_or_default()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -46,7 +47,7 @@ impl Unfinished {
         }
         let stamp = Stamp {
             topic: Some(topic.to_owned()),
-            unfinished: Some(Box::new(self.clone())),
+            unfinished: Some(Box::new(serde_json::to_value(self)?)),
             ..notes.table.stamp(LAST_ORDER)
         };
         notes.put(Note::Unfinished, &stamp).await

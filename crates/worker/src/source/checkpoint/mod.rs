@@ -24,7 +24,6 @@ mod topic;
 
 pub(crate) use checkpoints::Checkpoints;
 pub(crate) use missing_topics::note_missing_topics;
-pub(crate) use new_sinks::SinkGroups;
 pub(crate) use records::Checkpoint;
 pub(crate) use requests::{allow_start_over, request_copy};
 pub(crate) use start::{CannotResume, EarlierRuns, Start};

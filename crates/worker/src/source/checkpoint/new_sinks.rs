@@ -4,15 +4,13 @@
 //! lists such sinks in the source's settings. Checkpoints remember their consumer groups, so each sink causes at
 //! most one copy of a table, however often the worker restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::Result;
 use rivven_fsm::pattern::matches;
 
 use crate::broker::Broker;
-
-/// The setting `copy_for_groups`: the names and patterns of the topics that each consumer group reads.
-pub(crate) type SinkGroups = BTreeMap<String, Vec<String>>;
+use crate::source::selection::SinkGroups;
 
 /// Those of `topics` that have lost their beginning, and that a group reads which is not `known`.
 pub(super) async fn expired_topics(

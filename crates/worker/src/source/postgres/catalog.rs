@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::config::Config;
 use super::connection::{Connection, LOCK_NOT_AVAILABLE, sqlstate};
-use super::description::{Description, describe};
+use super::description::{Description, describe, named};
 use super::exclusions::{ExcludedTables, Exclusions, LinkKind};
 use super::hidden_key;
 use super::pgoutput::Lsn;
@@ -343,16 +343,6 @@ async fn add_inheriting_tables(
         tables.extend(children);
     }
     Ok(())
-}
-
-/// The condition for the tables that the rules name.
-pub(super) fn named(rules: &[Rule]) -> String {
-    let pair = |rule: &Rule| {
-        let names = [&rule.schema, &rule.table].map(|name| escape_literal(name));
-        format!("({})", names.join(", "))
-    };
-    let pairs: Vec<_> = rules.iter().map(pair).collect();
-    format!("(n.nspname, c.relname) IN (VALUES {})", pairs.join(", "))
 }
 
 /// The SQL condition for [`describe`] that selects the configured tables.

@@ -11,7 +11,7 @@ use super::connection::Connection;
 use super::extensions;
 use super::pgoutput::TypeId;
 use crate::json_array::serialize_as_array;
-use crate::source::rule::Inputs;
+use crate::source::rule::{Inputs, Rule};
 use crate::source::schema_history::{ColumnId, Columns, UnsentColumn};
 
 /// The first major version that can send generated columns.
@@ -360,4 +360,14 @@ pub(crate) async fn describe(
         }
     }
     Ok(tables)
+}
+
+/// The condition for the tables that the rules name.
+pub(super) fn named(rules: &[Rule]) -> String {
+    let pair = |rule: &Rule| {
+        let names = [&rule.schema, &rule.table].map(|name| escape_literal(name));
+        format!("({})", names.join(", "))
+    };
+    let pairs: Vec<_> = rules.iter().map(pair).collect();
+    format!("(n.nspname, c.relname) IN (VALUES {})", pairs.join(", "))
 }

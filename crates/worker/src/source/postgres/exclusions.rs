@@ -9,9 +9,8 @@ use anyhow::Result;
 use postgres_protocol::escape::escape_literal;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::named;
 use super::connection::Connection;
-use super::description::TableRef;
+use super::description::{TableRef, named};
 use crate::source::rule::Rule;
 
 /// The tables that are known to have excluded rows. Each is stored with its entry in `exclude_tables`, because it

@@ -26,8 +26,8 @@ pub(crate) use self::encoder::{Encoder, MAX_RECORD_BYTES};
 use self::pool::{Pool, State};
 use self::queue::MAX_CHAIN;
 use self::recovery::Recovery;
-use super::checkpoint::SinkGroups;
 use super::last_records::{self, Check, LastRecords};
+use super::selection::SinkGroups;
 use crate::broker::{Broker, Partition, check_topic_name, partition_list};
 use crate::context::Context;
 

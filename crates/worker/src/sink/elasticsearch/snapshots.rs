@@ -301,7 +301,7 @@ impl Snapshots {
         waiting: &mut Waiting,
     ) -> Result<bool> {
         let notes = Notes::read(cluster, table).await?;
-        let mut unfinished = Unfinished::of(&notes);
+        let mut unfinished = Unfinished::of(&notes)?;
         if unfinished != waiting.unfinished {
             waiting.unfinished = unfinished.clone();
             waiting.ends = None;
@@ -321,7 +321,7 @@ impl Snapshots {
         let _no_writes = self.writes.lock().await;
         let notes = Notes::read(cluster, table).await?;
         // The records up to the ends can have brought a truncate or another snapshot.
-        if Unfinished::of(&notes) != unfinished {
+        if Unfinished::of(&notes)? != unfinished {
             return Ok(false);
         }
         let starts_at_earliest = matches!(entry.start_offset, StartOffset::Earliest);
@@ -362,7 +362,7 @@ async fn note_unfinished(
     markers: &Markers<'_>,
     is_unseen: bool,
 ) -> Result<Unfinished> {
-    let mut unfinished = Unfinished::of(notes);
+    let mut unfinished = Unfinished::of(notes)?;
     if is_unseen && unfinished.gap.is_none() {
         unfinished.gap = Gap::find(notes, &batch.expired).await?;
     }

@@ -123,7 +123,7 @@ impl Tables {
             let notes = Notes::read(cluster, &fit.table).await?;
             let unfinished = Unfinished {
                 type_conflict: fit.conflict.clone(),
-                ..Unfinished::of(&notes)
+                ..Unfinished::of(&notes)?
             };
             unfinished.store(&notes, topic).await?;
             if !unfinished.is_empty() {

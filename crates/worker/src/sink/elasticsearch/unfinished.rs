@@ -1,7 +1,7 @@
 //! The note with what the sink still has to do or to report for a table. It lasts through restarts, because no
 //! later record may remind the sink.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::change::Note;
@@ -25,12 +25,13 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    pub(super) fn of(notes: &Notes<'_>) -> Self {
+    pub(super) fn of(notes: &Notes<'_>) -> Result<Self> {
         let stored = notes
             .get(Note::Unfinished)
             .and_then(|it| it.unfinished.as_ref());
-        let parsed = stored.and_then(|it| Self::deserialize(&**it).ok());
-        parsed.unwrap_or_default()
+        let parsed = stored.map(|it| Self::deserialize(&**it)).transpose();
+        let parsed = parsed.context("the index has a note that this worker cannot read, perhaps from a newer one: upgrade the worker, or give the sink a new index")?;
+        Ok(parsed.unwrap_or_default())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -39,7 +40,7 @@ impl Unfinished {
 
     /// Writes or deletes the note, unless it is unchanged.
     pub(super) async fn store(&self, notes: &Notes<'_>, topic: &str) -> Result<()> {
-        if *self == Self::of(notes) {
+        if *self == Self::of(notes)? {
             return Ok(());
         }
         if self.is_empty() {

@@ -87,6 +87,7 @@ pub async fn observe_cluster(
     let meta = Meta {
         namespace: key.namespace.to_owned(),
         name: key.name.to_owned(),
+        uid: key.uid.to_owned(),
         now,
         last_phase: cluster.phase(),
         ..Meta::default()

@@ -127,18 +127,16 @@ impl<E> Annotation<E> {
             encoding: PhantomData,
         }
     }
+
+    pub(crate) const fn holding<T>(self) -> Annotation<Json<T>> {
+        Annotation::new(self.key)
+    }
 }
 
 impl<E: Encoding> Annotation<E> {
     /// Returns the annotations of a merge patch that sets this one, or removes it.
     pub(crate) fn patch(self, value: Option<&E::Stored>) -> Value {
         json!({ self.key: value.map(E::encode) })
-    }
-}
-
-impl Annotation<Json> {
-    pub(crate) const fn holding<T>(self) -> Annotation<Json<T>> {
-        Annotation::new(self.key)
     }
 }
 

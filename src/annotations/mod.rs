@@ -9,7 +9,7 @@ use std::fmt::Write;
 use rivven_fsm::Kind;
 use rivven_fsm::change::Halt;
 use rivven_fsm::change::release::UpgradeFrom;
-use rivven_fsm::status::Ignored;
+use rivven_fsm::status::{Ignored, Record};
 use serde_json::Value;
 
 pub(crate) use self::encoding::{Annotation, Annotations, Encoding, Json, Text};
@@ -18,10 +18,8 @@ use self::encoding::{Flag, NonEmpty, Number, Time};
 /// What a person does with an annotation.
 #[derive(Clone, Copy)]
 enum Role {
-    /// Nothing: only the operator writes it.
+    /// Nothing: the operator writes it.
     Record,
-    /// The operator writes it, and a person deletes it to confirm what it says.
-    ConfirmedByDeletion,
     Confirmation,
     /// It is in force for as long as the annotation is there.
     Request,
@@ -40,7 +38,7 @@ struct Declaration {
     encoding: &'static str,
     holder: &'static str,
     role: Role,
-    /// `status.remembered` has a copy, which survives a replace of the custom resource.
+    /// `status.remembered` has a copy, which no deployment tool changes.
     is_copied: bool,
     content: &'static str,
 }
@@ -64,8 +62,8 @@ macro_rules! annotations {
 annotations! {
     CONFIRM_GAPS: Text = "rivven.io/confirm-gaps", on "RivvenBackup", Confirmation, copied,
         "the newest gap whose records a person has accepted as lost";
-    CONFIRM_LOSS: Text = "rivven.io/confirm-loss", on "RivvenBackup, RivvenCluster", Confirmation, copied,
-        "the protected restore points that may expire; on a cluster, the id of the lost volume in whose place an empty broker may start";
+    CONFIRM_LOSS: Text = "rivven.io/confirm-loss", on "RivvenBackup, RivvenCluster, RivvenConnect", Confirmation, copied,
+        "the ids of the confirmed losses, separated by commas; on a backup, the protected restore points that may expire";
     LAST_BACKUP: Json = "rivven.io/last-backup", on "RivvenBackup", Record, copied,
         "the last success. It is ignored if it is from the future, or of another object or archive. A backup without `schedule` does not run again while it counts";
     LAST_REHEARSAL: Time = "rivven.io/last-rehearsal", on "RivvenBackup", Record, copied,
@@ -76,12 +74,12 @@ annotations! {
         "it may adopt the volumes of a deleted cluster, and claims that were created by hand";
     ADOPTABLE_TOPICS: Text = "rivven.io/adoptable-topics", on "RivvenCluster", Request,
         "the only topics that other namespaces may adopt";
-    CA: Text = "rivven.io/ca", on "RivvenCluster", ConfirmedByDeletion, copied,
+    CA: Text = "rivven.io/ca", on "RivvenCluster", Record, copied,
         "id of the operator's CA that signs its certificate; while it is there, a lost CA is not replaced";
-    CA_REPLACED: Time = "rivven.io/ca-replaced", on "RivvenCluster", ConfirmedByDeletion, copied,
+    CA_REPLACED: Time = "rivven.io/ca-replaced", on "RivvenCluster", Record, copied,
         "when a CA of its brokers or clients was replaced without an overlap; its ConfigMap has this until it is recorded here";
-    CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that. Also the canary of another cluster that the volume has instead, or since when that volume is accepted, and the PersistentVolume that last had the records. Also a lower bound of the canary's `end` offset, the container that was last `compared` with it, and whether a recovery is replacing the volume";
+    CANARY: Json = "rivven.io/canary", on "RivvenCluster and its ConfigMap", Record, copied,
+        "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, the `suffix` of its name, since when it is gone, which container refused a write, and which pod was replaced for that. Also the canary of another cluster that the volume has instead, or since when that volume is accepted, and the PersistentVolume that last had the records. Also a lower bound of the canary's `end` offset, the container that was last `compared` with it, and whether a recovery is replacing the volume";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
         "what a build of its own can do";
     CONFIRM_DAMAGE: Text = "rivven.io/confirm-damage", on "RivvenCluster, RivvenRestore", Confirmation, copied,
@@ -94,28 +92,28 @@ annotations! {
         "its volume was restored or adopted, so no record expires unless `storage.deleteExpired` is set";
     FORCE_VERSION: Text = "rivven.io/force-version", on "RivvenCluster", Request,
         "a version to accept although it is older, untested or skips a release";
-    FORMED: Text = "rivven.io/formed", on "RivvenCluster", ConfirmedByDeletion, copied,
+    FORMED: Text = "rivven.io/formed", on "RivvenCluster", Record, copied,
         "uid of the cluster, once its brokers have formed one";
-    KEPT_TOPICS: Json = "rivven.io/kept-topics", on "RivvenCluster", ConfirmedByDeletion, copied,
+    KEPT_TOPICS: Json = "rivven.io/kept-topics", on "RivvenCluster", Record, copied,
         "the retention limits of the topics whose RivvenTopic was deleted; `AllTopics` applies no shorter ones";
     LOSSES_SEEN: Text = "rivven.io/losses-seen", on "RivvenCluster", Record, copied,
-        "hashes of the proxy's losses that were recorded, so that none returns once it is acknowledged";
+        "hashes of the proxy's losses that were recorded, so that none returns once it is acknowledged; the plugin erases it with an empty value";
     MOVES: Text = "rivven.io/moves", on "RivvenCluster", Record, copied,
         "replicas that are being moved, at most 16. `{\"orders/3\":\"4->1 of 3\"}`: one of the three replicas of partition 3 of `orders` moves from broker 4 to broker 1";
-    NEW_DEFAULTS: Flag = "rivven.io/new-defaults", on "RivvenCluster", Record, copied,
-        "it has the [defaults of a new cluster](../run/clusters.md#defaults)";
-    PACKED_TOPICS: Json = "rivven.io/packed-topics", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "names and patterns of the topics that may hold packed changes, by the namespace of their source";
+    NEW_DEFAULTS: Flag = "rivven.io/new-defaults", on "RivvenCluster and its ConfigMap", Record, copied,
+        "it has the [defaults of a new cluster](../run/clusters.md#defaults). The ConfigMap of an older cluster has `false`";
+    PACKED_TOPICS: Json = "rivven.io/packed-topics", on "RivvenCluster", Record, copied,
+        "names and patterns of the topics that may hold packed changes, by the namespace of their source. A person may add it";
     REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,
         "requests a rebuild, up to a time or `latest`";
     REBUILD_STATE: Json = "rivven.io/rebuild-state", on "RivvenCluster", Record, copied,
-        "the cluster's uid, the `stage` (`Off`, `Protected`, `Lost`, `Rebuilding`) with its time and volume size, `rebuiltAt`, whether the broker `hasStartedEmpty` after a loss, the last size of the volume (`volumeBytes`), and the `retained` volumes of dead nodes";
-    RECORDS_LOST: Text = "rivven.io/records-lost", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "the cluster's uid, the `stage` (`Off`, `Protected`, `Lost`, `Rebuilding`) with its time and volume size, `rebuiltAt`, whether the broker `hasStartedEmpty` after a loss, the last size of the volume (`volumeBytes`), the `retained` volumes of dead nodes, and when the volume last got another cluster's records (`earlierRecordsAt`)";
+    RECORDS_LOST: Text = "rivven.io/records-lost", on "RivvenCluster", Record, copied,
         "the unacknowledged losses of rebuilds, of the proxy and of the canary, one line each";
     RECOVERY: Json = "rivven.io/recovery", on "RivvenCluster", Record, copied,
-        "what `kubectl rivven recover` has begun: the cluster's uid, the `request`, the `replaced` volume, whether the command has `paused` the cluster, and whether it has `switched` the claim; the plugin writes it";
-    RESTORED: Text = "rivven.io/restored", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "the restore point of `restoreFrom`, followed by `(no records)` if it had none, or the volume of a recovery; no record expires while it is there";
+        "what `kubectl rivven recover` has begun: the cluster's uid, the `request`, the `replaced` volume, whether the command has `paused` the cluster, and whether it has `switched` the claim; the plugin writes it, and erases it with an empty value";
+    RESTORED: Text = "rivven.io/restored", on "RivvenCluster", Record, copied,
+        "the restore point of `restoreFrom`, followed by `(no records)` if it had none, or the volume of a recovery; no record expires while it is there. The plugin and the manual's scripts may add it";
     SKIP_IMAGE_CHECK: Text = "rivven.io/skip-image-check", on "RivvenCluster", Request,
         "the image that the broker may get without a check";
     SKIP_VOLUME_CHECK: Text = "rivven.io/skip-volume-check", on "RivvenCluster", Request,
@@ -132,7 +130,7 @@ annotations! {
         "the generation whose `clusterRef` applies although sinks have not delivered all records";
     CONFIRM_SLOTS: Text = "rivven.io/confirm-slots", on "RivvenConnect", Confirmation, copied,
         "the ids of the unread replication slots that are no longer reported";
-    UNDELIVERED: Json = "rivven.io/undelivered", on "RivvenConnect", ConfirmedByDeletion, copied,
+    UNDELIVERED: Json = "rivven.io/undelivered", on "RivvenConnect", Record, copied,
         "the unacknowledged records that each sink has lost to retention, and the offsets that were counted. Retention writes it before it deletes them";
     LAST_RESTORE: Json = "rivven.io/last-restore", on "RivvenRestore", Record, copied,
         "what was restored; records are then not written again. Before that, the new topics that it has `begun` to write";
@@ -194,8 +192,8 @@ annotations! {
         "names of those labels and annotations of the pod template that come from the spec";
     TEMPLATE: Text = "rivven.io/template", on "StatefulSet, Deployments and Jobs; pod of a worker", Record,
         "hash of the pod template when it was last written";
-    ANNOTATIONS: Text = "rivven.io/annotations", on "all owned objects", Record,
-        "the same for annotations";
+    ANNOTATIONS: Text = "rivven.io/annotations", on "all owned objects; custom resources", Record, copied,
+        "names of the annotations that come from the spec. On a custom resource, as JSON: its uid, and the checksum and time of [each record](architecture.md#where-the-operator-remembers-what)";
     DESIRED_HASH: Text = "rivven.io/desired-hash", on "all owned objects", Record,
         "hash of the desired object when it was last written";
     LABELS: Text = "rivven.io/labels", on "all owned objects", Record,
@@ -268,10 +266,26 @@ pub(crate) fn recorded(kind: &str) -> impl Iterator<Item = &'static str> {
     ALL.iter().filter(is_recorded).map(|it| it.key)
 }
 
-/// Returns whether the copy of a missing annotation counts, on an object that `is_replaced` or not.
-pub(crate) fn is_restored(kind: &str, key: &str, is_replaced: bool) -> bool {
-    let is_state = |it: &Declaration| it.key == key && it.is_copied && !it.role.is_recorded();
-    recorded(kind).any(|it| it == key) || (is_replaced && ALL.iter().any(is_state))
+/// Returns the keys of the operator's records on this kind, of which the status keeps a copy.
+pub(crate) fn records(kind: &str) -> impl Iterator<Item = &'static str> {
+    let is_record = move |it: &&Declaration| {
+        it.is_copied && matches!(it.role, Role::Record) && it.holder.contains(kind)
+    };
+    ALL.iter().filter(is_record).map(|it| it.key)
+}
+
+/// Returns the key of a record that a confirmation erases.
+pub(crate) const fn key_of(record: Record) -> &'static str {
+    match record {
+        Record::Ca => CA.key,
+        Record::CaReplaced => CA_REPLACED.key,
+        Record::Formed => FORMED.key,
+        Record::PackedTopics => PACKED_TOPICS.key,
+        Record::RecordsLost => RECORDS_LOST.key,
+        Record::Restored => RESTORED.key,
+        Record::Undelivered => UNDELIVERED.key,
+        Record::UsedBy => USED_BY.key,
+    }
 }
 
 /// Returns the requests and confirmations that are on the wrong kind, and the flags that have a wrong value.
@@ -284,9 +298,7 @@ pub(crate) fn ignored(kind: Kind, present: &BTreeMap<String, String>) -> Vec<Ign
         let is_wrong = it.encoding == Flag::NAME && value.parse::<bool>().is_err();
         Ignored::advice(is_wrong.then_some(it.key), "the value \"true\"")
     };
-    let of_persons = ALL
-        .iter()
-        .filter(|it| !matches!(it.role, Role::Record | Role::ConfirmedByDeletion));
+    let of_persons = ALL.iter().filter(|it| !matches!(it.role, Role::Record));
     of_persons.filter_map(check).collect()
 }
 
@@ -303,7 +315,6 @@ pub fn reference() -> String {
         } = it;
         let writer = match it.role {
             Role::Record => "the operator",
-            Role::ConfirmedByDeletion => "the operator; a person deletes it to confirm",
             Role::Confirmation => "a person, to confirm; the operator records it",
             Role::Request => "a person; it ends with its removal",
             Role::RecordedRequest => "a person; the operator records it",

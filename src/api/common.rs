@@ -142,9 +142,9 @@ pub struct Confirmation {
     pub message: String,
     /// The annotation on this object with which you confirm the report.
     pub annotation: String,
-    /// The ID to set in the annotation. If there is no ID, confirm by deleting the annotation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
+    /// The ID that the annotation must name.
+    #[serde(default)]
+    pub id: String,
 }
 
 impl Confirmation {

@@ -1,4 +1,4 @@
-//! The losses that a cluster reports until a person acknowledges them, by deleting their annotation.
+//! The losses that a cluster reports until a person acknowledges them, which erases their annotation.
 //!
 //! The proxy repeats a loss for as long as it runs, and may find it again after a restart. So a second
 //! annotation, which stays, has the hashed id of each one that was recorded.

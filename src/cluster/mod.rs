@@ -8,6 +8,7 @@ mod defaults;
 pub(crate) mod execute;
 mod history;
 pub mod losses;
+mod lost_records;
 mod managed_topics;
 pub(crate) mod moves;
 pub(crate) mod observe;
@@ -28,9 +29,11 @@ use rivven_fsm::facts::Broker;
 use rivven_fsm::reconcile::{Decision, Meta};
 use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Phase};
+use serde_json::Value;
 
 use self::view::ClusterView;
 use crate::api::RivvenCluster;
+use crate::k8s::caches::Caches;
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
@@ -51,6 +54,10 @@ impl Reconciler for RivvenCluster {
 
     fn config_map(name: &str) -> Option<String> {
         Some(names::config_map(name))
+    }
+
+    fn lost_records(&self, caches: &Caches) -> Value {
+        lost_records::find(caches, self)
     }
 
     async fn observe(&self, ctx: &Context, meta: Meta) -> Result<ClusterView, ObserveError> {

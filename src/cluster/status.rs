@@ -8,8 +8,9 @@ use rivven_fsm::cluster;
 use rivven_fsm::cluster::diagnosis::{Health, diagnose, ready_brokers};
 use rivven_fsm::cluster::members::serving_members;
 use rivven_fsm::facts::{Answer, Broker, quantity};
-use rivven_fsm::status::{Condition, ConditionType, Reason, Status};
+use rivven_fsm::status::{Condition, ConditionType, Reason, Record, Status};
 
+use crate::annotations::{self, Annotations};
 use crate::api::{
     BlockedBy, BrokerStatus, Confirmation, PlannedStep, RivvenCluster, RivvenClusterStatus,
     VolumeStatus,
@@ -83,7 +84,7 @@ pub(crate) fn build(
                 on: p.on.clone(),
             })
             .collect(),
-        confirmations: Some(Confirmation::list(decided)),
+        confirmations: Some(confirmations(object, observed, decided)),
         remembered: remembered::of(object.annotations()),
     }
 }
@@ -152,4 +153,28 @@ fn broker(
                 .map(|figures| format!("{}%", figures.percent)),
         }),
     }
+}
+
+/// Also lists a restore about which there is nothing to warn, because no record expires until it is confirmed.
+fn confirmations(
+    object: &RivvenCluster,
+    observed: &cluster::Observation,
+    decided: &Status,
+) -> Vec<Confirmation> {
+    let mut all = Confirmation::list(decided);
+    if let Some(restore) = observed.meta.confirmation(Record::Restored)
+        && let Some(source) = object.annotations().load(annotations::RESTORED)
+        && all.iter().all(|it| it.id != restore.id)
+    {
+        all.push(Confirmation {
+            reason: Reason::RestoredRecordsKept.as_str().to_owned(),
+            // Users can write the annotation.
+            message: format!(
+                "no record expires, because the cluster was restored from {source:.256}"
+            ),
+            annotation: restore.annotation.to_owned(),
+            id: restore.id,
+        });
+    }
+    all
 }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use parking_lot::Mutex;
+use rivven_fsm::status::Record;
 use serde_json::json;
 use tokio::sync::broadcast;
 
@@ -19,6 +20,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::changes::{BACKLOG, Changes, Name, Trigger, name_of};
 use crate::k8s::compare;
 use crate::k8s::pod::container_id;
+use crate::k8s::remembered::record_id;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::reconcile::Context;
@@ -75,7 +77,7 @@ impl Triggers {
                 cluster.spec.config.min_insync_replicas,
             ),
             cluster.annotations().load(annotations::ADOPTABLE_TOPICS),
-            cluster.annotations().text(annotations::PACKED_TOPICS.key),
+            record_id(meta, Record::PackedTopics),
         );
         self.clusters
             .send_if_changed(name_of(meta), "cluster", &format!("{relevant:?}"));

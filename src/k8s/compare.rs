@@ -16,8 +16,10 @@ use crate::names::{ACCEPTED_KEY, ACLS_KEY, EXPECTS_RECORDS_KEY};
 pub const DESIRED_HASH: &str = annotations::DESIRED_HASH.key;
 
 /// The parts of a ConfigMap that do not come from the spec: the ACLs of topics, whether the volume must have
-/// records, the fields that others set on a StatefulSet that is being replaced, and the records of a connect.
-const NON_SPEC: [(&str, &str); 6] = [
+/// records, the fields that others set on a StatefulSet that is being replaced, and the records of its owner.
+const NON_SPEC: [(&str, &str); 8] = [
+    ("/metadata/annotations", annotations::CANARY.key),
+    ("/metadata/annotations", annotations::NEW_DEFAULTS.key),
     ("/data", ACCEPTED_KEY),
     ("/metadata/annotations", annotations::SLOTS.key),
     ("/data", ACLS_KEY),

@@ -5,7 +5,7 @@ use kube::ResourceExt;
 use super::reconciler::Reconciler;
 use super::run::Run;
 use super::unreadable::observe_or_wait;
-use super::{meta, orphaning};
+use super::{meta, orphaning, records};
 use crate::k8s::caches::lists::{Purpose, Unconfirmed};
 use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
@@ -35,12 +35,14 @@ pub(super) async fn observe_live<K: Reconciler>(
         .await?;
     read.fetch().await?;
 
-    let object = match observer.reader.latest(&run.object).await? {
+    let mut object = match observer.reader.latest(&run.object).await? {
         Some(live) if orphaning::is_unreported(run.object.meta(), live.meta()) => return Ok(None),
         Some(live) if live.uid() == run.object.uid() => live,
         None if run.is_malformed => run.object.clone(),
         _ => return Ok(None),
     };
+    // Whatever must be written back came with a watch event, and so gets its own reconcile.
+    records::update(run.ctx, &mut object);
     let phase = if object.phase() == run.object.phase() {
         run.phase
     } else {

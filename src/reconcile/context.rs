@@ -99,6 +99,7 @@ impl Context {
         metrics: Metrics,
         resync: Duration,
     ) -> Self {
+        executor.clock = Arc::clone(&observer.clock);
         executor.memory = observer.memory.clone();
         executor.read_cache = observer.reader.cache.clone();
         Self {
@@ -121,6 +122,7 @@ impl Context {
     #[must_use]
     pub fn with_clock(mut self, clock: impl Fn() -> DateTime<Utc> + Send + Sync + 'static) -> Self {
         self.observer.clock = Arc::new(clock);
+        self.executor.clock = Arc::clone(&self.observer.clock);
         self
     }
 

@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use rivven_fsm::Phase;
 use rivven_fsm::reconcile::Meta;
+use rivven_fsm::status::Record;
 
 use super::context::Context;
 use super::orphaning::is_orphaning;
@@ -14,6 +15,7 @@ use super::reconciler::Reconciler;
 use crate::annotations;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::remembered::{confirmed_losses, record_id};
 
 pub(super) fn observe<K: Reconciler>(ctx: &Context, object: &K, last_phase: Option<Phase>) -> Meta {
     let key = ObjectKey::of(object);
@@ -28,9 +30,11 @@ pub(super) fn observe<K: Reconciler>(ctx: &Context, object: &K, last_phase: Opti
                 .collect(),
         )
     });
+    let with_id = |record| Some((record, record_id(object.meta(), record)?));
     Meta {
         namespace: key.namespace.to_owned(),
         name: key.name.to_owned(),
+        uid: key.uid.to_owned(),
         now: ctx.now(),
         last_phase,
         is_orphaning: object.meta().deletion_timestamp.is_some() && is_orphaning(memory, key.uid),
@@ -38,6 +42,8 @@ pub(super) fn observe<K: Reconciler>(ctx: &Context, object: &K, last_phase: Opti
         ignored,
         refused_steps: refused_steps.unwrap_or_default(),
         false_since: false_since(object.conditions()),
+        record_ids: Record::ALL.into_iter().filter_map(with_id).collect(),
+        confirmed_losses: confirmed_losses(object.meta()).map(str::to_owned).collect(),
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod isolation;
 mod meta;
 pub(crate) mod orphaning;
 mod reconciler;
+mod records;
 mod report;
 mod retry;
 mod run;
@@ -58,7 +59,7 @@ pub(crate) async fn reconcile<K: Reconciler>(
     };
     let parsed = cached.parse();
     let is_malformed = parsed.is_err();
-    let object = match parsed {
+    let mut object = match parsed {
         Ok(object) => object,
         Err(message) => {
             let before = recorded_status::<K>(&ctx.observer.reader, meta).await?;
@@ -74,6 +75,7 @@ pub(crate) async fn reconcile<K: Reconciler>(
     if ctx.injects_panics {
         panics::inject(object.meta());
     }
+    records::write_back(&ctx, &mut object).await;
     announce_namespace(&ctx, namespace, object.cluster());
     orphaning::check(&ctx.observer, &object);
     let mut run = Run::new(&ctx, object, is_malformed);

@@ -11,9 +11,11 @@ use rivven_fsm::reconcile::{Decision, Meta, ReconcileStep};
 use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Phase};
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::context::Context;
 use crate::api::ignored::IgnoredSettings;
+use crate::k8s::caches::Caches;
 use crate::k8s::caches::packed::Packed;
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::error::ObserveError;
@@ -49,6 +51,11 @@ pub(crate) trait Reconciler:
     /// Returns the name of the ConfigMap that each object of this kind owns.
     fn config_map(_name: &str) -> Option<String> {
         None
+    }
+
+    /// Returns the annotations of a merge patch that restores records from another object's copy.
+    fn lost_records(&self, _caches: &Caches) -> Value {
+        json!({})
     }
 
     fn observe(

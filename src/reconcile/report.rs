@@ -27,7 +27,7 @@ use crate::process::metrics::Metrics;
 /// Returns how long a changed status waits, so that changes in quick succession cost one write.
 ///
 /// A new phase and the answer to a new spec never wait. Nor does the status before a step, or one that changes
-/// what other kinds may do or records a request.
+/// what other kinds may do, or keeps the copy of a record or a request.
 pub(super) fn status_delay<K: Reconciler>(
     ctx: &Context,
     object: &K,

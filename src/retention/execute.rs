@@ -33,13 +33,12 @@ pub(super) async fn record_losses(
     losses: &Losses,
 ) -> Result<(), StepError> {
     executor.ensure_sole_leader().await?;
-    let patch = json!({ "metadata": {
+    let metadata = json!({
         "uid": connect.uid(),
         "resourceVersion": connect.resource_version(),
         "annotations": LOSSES.patch(Some(losses)),
-    } });
-    let namespace = connect.namespace().unwrap_or_default();
+    });
     executor
-        .merge::<RivvenConnect>(&namespace, &connect.name_any(), patch)
+        .write_metadata(&mut connect.clone(), metadata)
         .await
 }

@@ -46,7 +46,7 @@ pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Optio
         brokers: observer.brokers.clone(),
         address: broker_address(&observer.settings, key, 0, &credentials),
         container_id: container_id.to_owned(),
-        name: canary::topic(recorded.inherited_from.as_deref().unwrap_or(key.uid)),
+        name: canary::topic(&recorded.probed_id(key.uid)),
         is_compared: recorded.compared.as_deref() == Some(container_id),
     })
 }

@@ -19,6 +19,9 @@ const MAX_CONFLICTS: usize = 5;
 
 #[derive(Serialize, Deserialize)]
 struct Created {
+    /// The uid of the cluster, so that an entry of another cluster's export does not count. Release 0.2.0 wrote none.
+    #[serde(default)]
+    cluster: Option<String>,
     topic: String,
     namespace: String,
     at: DateTime<Utc>,
@@ -26,10 +29,16 @@ struct Created {
 
 const CREATED: Annotation<Json<Vec<Created>>> = annotations::CONNECT_TOPICS.holding();
 
+fn recorded(cluster: &RivvenCluster) -> Vec<Created> {
+    let mut all = cluster.annotations().load(CREATED).unwrap_or_default();
+    all.retain(|it| it.cluster.is_none() || it.cluster == cluster.metadata.uid);
+    all
+}
+
 /// Returns when the object's topic was created for a connect of its namespace.
 pub(crate) fn created_at(cluster: &RivvenCluster, topic: &RivvenTopic) -> Option<DateTime<Utc>> {
     let (own, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
-    let all = cluster.annotations().load(CREATED)?;
+    let all = recorded(cluster);
     let found = all
         .iter()
         .find(|it| it.topic == name && it.namespace == own)?;
@@ -48,7 +57,7 @@ pub(crate) async fn record(
     let mut conflicts = 0;
     loop {
         let cluster = executor.api::<RivvenCluster>(namespace).get(name).await?;
-        let mut all = cluster.annotations().load(CREATED).unwrap_or_default();
+        let mut all = recorded(&cluster);
         let is_own = |it: &Created| it.topic == topic && it.namespace == own;
         if at.is_some_and(|at| {
             all.iter()
@@ -58,6 +67,7 @@ pub(crate) async fn record(
         }
         all.retain(|it| it.topic != topic);
         let created = at.map(|at| Created {
+            cluster: cluster.uid(),
             topic: topic.to_owned(),
             namespace: own.to_owned(),
             at: at.trunc_subsecs(0),

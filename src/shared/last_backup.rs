@@ -14,8 +14,8 @@ use crate::api::{RivvenBackup, RivvenCluster};
 use crate::k8s::caches::Caches;
 use crate::k8s::jobs::has_stopped;
 use crate::k8s::ownership::has_label;
-use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
+use crate::k8s::{pod, remembered};
 use crate::names;
 
 /// The most that a node's clock may be ahead of the operator's.
@@ -164,11 +164,7 @@ impl LastBackup {
 
 /// Returns the restore points whose loss a user has confirmed.
 pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
-    let confirmed = backup.annotations().load(annotations::CONFIRM_LOSS);
-    let points = confirmed
-        .into_iter()
-        .flat_map(|points| points.split(','))
-        .map(str::trim);
+    let points = remembered::confirmed_losses(&backup.metadata);
     points.filter(|point| point_time(point).is_some()).collect()
 }
 

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kube::ResourceExt;
+use rivven_fsm::Kind;
 use rivven_fsm::connect::Subscription;
+use rivven_fsm::status::{self, Confirmation};
 use serde_json::{Value, json};
 
 use super::accepted_connect::in_force;
@@ -16,6 +18,7 @@ use crate::api::connectors::SourceConnector;
 use crate::api::{RivvenCluster, RivvenConnect};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::remembered::record_id;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 
@@ -62,9 +65,15 @@ pub(crate) fn in_topic(caches: &Caches, target: (&str, &str), topic: &str) -> Op
         .iter()
         .any(|(namespace, topics)| writes(namespace, topics));
     let removal = removals.min().or(is_recorded.then(String::new))?;
-    let (namespace, name) = target;
+    let confirmation = match record_id(&cluster.metadata, status::Record::PackedTopics) {
+        Some(id) => {
+            let command = Confirmation::set(Confirmation::LOSS, &id).command(Kind::Cluster, target);
+            format!("when the last pack has expired, run `{command}`")
+        }
+        None => "wait until the last pack has expired".to_owned(),
+    };
     Some(format!(
-        "the topic {topic} may hold packed changes (to end that, {removal}when the last pack has expired, run `kubectl -n {namespace} annotate rivvencluster {name} {PACKED}-`)"
+        "the topic {topic} may hold packed changes (to end that, {removal}{confirmation})"
     ))
 }
 
@@ -72,8 +81,12 @@ fn recorded(cluster: &RivvenCluster) -> Record {
     cluster.annotations().load(PACKED).unwrap_or_default()
 }
 
-/// Returns the patch that adds the topics of a connect's packing sources to the record, if that lacks any.
-pub(crate) fn missing_record(caches: &Caches, connect: &RivvenConnect) -> Option<Value> {
+/// Returns the cluster, and the annotation that adds the topics of a connect's packing sources to its record, if
+/// that lacks any.
+pub(crate) fn missing_record(
+    caches: &Caches,
+    connect: &RivvenConnect,
+) -> Option<(RivvenCluster, Value)> {
     let own = ObjectKey::of(connect).namespace;
     let (namespace, name) = connect.spec.cluster_ref.target(own);
     let found = caches.clusters.get(namespace, name)?;
@@ -91,10 +104,7 @@ pub(crate) fn missing_record(caches: &Caches, connect: &RivvenConnect) -> Option
     }
     topics.extend(missing);
     let annotations = PACKED.patch(Some(&record));
-    // With the version, neither another connect's topics are overwritten, nor do confirmed ones return.
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    (annotations.to_string().len() <= MAX_BYTES).then(|| json!({ "metadata": metadata }))
+    (annotations.to_string().len() <= MAX_BYTES).then(|| (cluster.clone(), annotations))
 }
 
 /// Writes [`missing_record`].
@@ -104,12 +114,13 @@ pub(crate) async fn record(
     connect: &RivvenConnect,
 ) -> StepResult {
     executor.ensure_leader()?;
-    let patch = missing_record(caches, connect)
+    let (mut cluster, annotations) = missing_record(caches, connect)
         .ok_or_else(|| StepError::conflict("the cluster has changed"))?;
+    // With the version, neither another connect's topics are overwritten, nor do confirmed ones return.
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    executor.write_metadata(&mut cluster, metadata).await?;
     let (namespace, name) = connect.target();
-    executor
-        .merge::<RivvenCluster>(namespace, name, patch)
-        .await?;
     Ok(format!(
         "topics with packed changes recorded on RivvenCluster {namespace}/{name}"
     ))

@@ -28,6 +28,9 @@ pub(crate) struct State {
     /// The size that the volume last had, which is lost with its claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_bytes: Option<u64>,
+    /// When another cluster's records last replaced those of the volume. Topics from before count as adopted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_records_at: Option<DateTime<Utc>>,
 }
 
 pub(crate) const STATE: Annotation<Json<State>> = annotations::REBUILD_STATE.holding();

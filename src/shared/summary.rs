@@ -39,10 +39,7 @@ pub(crate) fn may_lack_records(cluster: &RivvenCluster) -> bool {
     !summary(cluster).allows_pruning()
         || confirmations.any(|it| {
             // The same annotation confirms the damaged files of an archive.
-            let is_of_archive = it
-                .id
-                .as_ref()
-                .is_some_and(|id| id.starts_with(DAMAGE_ID_PREFIX));
+            let is_of_archive = it.id.starts_with(DAMAGE_ID_PREFIX);
             it.annotation == annotations::CONFIRM_DAMAGE.key && !is_of_archive
         })
 }

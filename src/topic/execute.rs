@@ -1,7 +1,6 @@
 //! Executes the steps of a topic.
 
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams};
 use rivven_fsm::retention::Millis;
 use rivven_fsm::status::Reason;
 use rivven_fsm::text::count;
@@ -14,13 +13,12 @@ use super::{leftovers, retention};
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Brokers};
-use crate::k8s::remembered;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
-use crate::k8s::write::patch::conflict_if_gone;
 use crate::names;
 use crate::reconcile::Context;
 use crate::shared::canary;
+use crate::shared::topic_spec::is_adopted;
 
 /// Runs one step and returns a message that describes what was done.
 pub(super) async fn step(
@@ -65,7 +63,7 @@ pub(super) async fn step(
             Ok(format!("topic {name} marked as owned by this object"))
         }
         Step::HandOver { to } => {
-            hand_over(executor, topic, to).await?;
+            hand_over(ctx, topic, to).await?;
             Ok(format!(
                 "topic {name} marked as owned by RivvenTopic {}",
                 to.name
@@ -214,12 +212,7 @@ async fn claim_topic(
     absent_at: Option<Millis>,
     has_old_records: bool,
 ) -> Result<(), StepError> {
-    let mut finalizers = topic.finalizers().to_vec();
-    if !finalizers.iter().any(|name| name == names::FINALIZER) {
-        finalizers.push(names::FINALIZER.to_owned());
-    }
-    let mut annotations = json!(remembered::of(topic.annotations()));
-    annotations.store(annotations::TOPIC_MARK, cluster_uid);
+    let mut annotations = annotations::TOPIC_MARK.patch(Some(cluster_uid));
     if topic
         .annotations()
         .load(annotations::TOPIC_MARK)
@@ -233,21 +226,18 @@ async fn claim_topic(
         }
         annotations.store_any(annotations::TOPIC_ADOPTED, has_old_records.then_some(&true));
     }
-    // A merge patch replaces the whole list. The `resourceVersion` protects concurrent writes.
-    let version = topic.resource_version();
-    executor.write_metadata(
-        topic,
-        json!({ "resourceVersion": version, "finalizers": finalizers, "annotations": annotations }),
-    )
-    .await
+    executor.add_finalizer(topic, annotations).await
 }
 
 /// Copies the ownership annotations to the successor.
-async fn hand_over(
-    executor: &Executor,
-    topic: &RivvenTopic,
-    to: &NextOwner,
-) -> Result<(), StepError> {
+async fn hand_over(ctx: &Context, topic: &RivvenTopic, to: &NextOwner) -> Result<(), StepError> {
+    let caches = &ctx.observer.caches;
+    let successor = caches
+        .topics
+        .get(&topic.namespace().unwrap_or_default(), &to.name);
+    let Some(mut successor) = successor.and_then(|it| it.at_least_outline()) else {
+        return Err(StepError::conflict("the successor is gone"));
+    };
     let mut annotations = json!({});
     for key in leftovers::ANNOTATIONS
         .into_iter()
@@ -257,13 +247,15 @@ async fn hand_over(
     }
     // The records were kept by this object's own settings, which the successor may lack.
     let config = &topic.spec.config;
-    if config.retention_ms.is_some() || config.is_compacted() {
+    let (namespace, cluster) = topic.target();
+    let was_adopted = caches.is_cluster(namespace, cluster, |it| is_adopted(topic, it));
+    if was_adopted || config.retention_ms.is_some() || config.is_compacted() {
         annotations.store(annotations::TOPIC_ADOPTED, &true);
     }
-    let api = executor.api::<RivvenTopic>(&topic.namespace().unwrap_or_default());
-    let patch = Patch::Merge(json!({ "metadata": { "uid": to.uid, "annotations": annotations } }));
-    let params = PatchParams::default();
-    conflict_if_gone(api.patch_metadata(&to.name, &params, &patch).await)
+    // With the version, the successor's own reconcile cannot record a newer state without the ownership.
+    let version = successor.resource_version();
+    let metadata = json!({ "uid": to.uid, "resourceVersion": version, "annotations": annotations });
+    ctx.executor.write_metadata(&mut successor, metadata).await
 }
 
 /// Removes the ownership annotation.

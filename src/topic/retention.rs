@@ -2,6 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
+use kube::core::DeserializeGuard;
 use rivven_fsm::retention::{Kept, KeptTopics, Scope};
 use rivven_fsm::topic::{Reported, Retention};
 use serde_json::json;
@@ -10,6 +11,7 @@ use crate::api::defaults::KEPT_TOPICS;
 use crate::api::topic::CleanupPolicy;
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::k8s::caches::Caches;
+use crate::k8s::caches::shallow::Each;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
@@ -106,19 +108,13 @@ async fn record(
         executor.ensure_leader()?;
         let annotations = KEPT_TOPICS.patch((after != KeptTopics::default()).then_some(&after));
         let metadata = json!({ "uid": key.uid, "resourceVersion": cluster.resource_version(), "annotations": annotations });
-        match executor
-            .merge::<RivvenCluster>(key.namespace, key.name, json!({ "metadata": metadata }))
-            .await
-        {
+        match executor.write_metadata(&mut cluster, metadata).await {
             Err(StepError::Moved(_)) if conflicts.next().is_some() => {}
             outcome => return outcome,
         }
-        match executor
-            .api::<RivvenCluster>(key.namespace)
-            .get_opt(key.name)
-            .await?
-        {
-            Some(live) if live.uid() == cached.uid() => cluster = live,
+        let api = executor.api::<Each<DeserializeGuard<RivvenCluster>>>(key.namespace);
+        match api.get_opt(key.name).await? {
+            Some(Each(DeserializeGuard(Ok(live)))) if live.uid() == cached.uid() => cluster = live,
             _ => return Ok(()),
         }
     }

@@ -334,12 +334,7 @@ async fn a_backup_success_with_a_future_timestamp_is_ignored() {
     .await;
     for time in ["+262142-12-31T23:59:59Z", "2999-01-01T00:00:00Z"] {
         let forged = json!({ "until": time, "at": time, "records": 0, "bytes": 0, "gaps": 0 });
-        world.annotate(
-            BACKUPS,
-            "b",
-            "rivven.io/last-backup",
-            Some(&forged.to_string()),
-        );
+        world.record(BACKUPS, "b", "rivven.io/last-backup", &forged.to_string());
         world.settle().await.unwrap();
         assert_eq!(status(&world)["recoverableUntil"], "2020-01-01T02:00:00Z");
     }
@@ -392,7 +387,7 @@ async fn a_success_recorded_by_an_earlier_release_is_ignored_on_a_copy_of_the_ba
         json!({ "until": at, "at": at, "records": 12, "bytes": 7, "gaps": 0 }).to_string();
     world.delete("jobs.batch", NAME);
     world.settle().await.unwrap();
-    world.annotate(BACKUPS, "b", "rivven.io/last-backup", Some(&earlier));
+    world.record(BACKUPS, "b", "rivven.io/last-backup", &earlier);
     let mut copy = backup(&json!({}));
     copy["metadata"] =
         json!({ "name": "copy", "annotations": { "rivven.io/last-backup": earlier } });
@@ -436,11 +431,11 @@ async fn the_first_run_after_a_rebuild_from_another_archive_only_counts_its_gaps
     let world = begun(&json!({ "schedule": "0 3 * * *" }), saved(30, 0)).await;
     world.pass(10).await;
     let rebuilt = json!({ "cluster": world.uid(CLUSTERS, "x"), "stage": "Off", "rebuiltAt": world.sim.now() });
-    world.annotate(
+    world.record(
         CLUSTERS,
         "x",
         "rivven.io/rebuild-state",
-        Some(&rebuilt.to_string()),
+        &rebuilt.to_string(),
     );
     world.pass(10).await;
     for (job, gaps, phase, reason) in [

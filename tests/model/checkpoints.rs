@@ -145,7 +145,7 @@ async fn checkpoints_wait_for_a_confirmation_a_pause_a_failed_read_and_any_backu
     stays("RetentionEnforced", "6 records are past").await;
 
     change(&world, &json!({ "paused": true }));
-    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.confirm(CLUSTERS, "x", "RestoredRecordsKept");
     stays("RetentionEnforced", "is paused").await;
 
     world.fleet.garble("Consume", Nonsense::Refusal);

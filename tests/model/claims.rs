@@ -194,12 +194,14 @@ async fn an_adopted_volume_must_have_the_canary_of_the_cluster_that_its_label_na
         reports(&world, reason).await;
 
         if reason == "RecordsGone" {
-            world.annotate(CLUSTERS, "x", CANARY, None);
+            world.confirm(CLUSTERS, "x", "RecordsGone");
             reports(&world, "AsWanted").await;
         }
         let claim = world.get(CLAIMS, CLAIM);
         let (uid, volume) = (world.uid(CLUSTERS, "x"), &claim["spec"]["volumeName"]);
         let own = json!({ "cluster": uid, "created": true, "volume": volume });
-        assert_eq!(recorded(), own.to_string());
+        let mut recorded: Value = recorded().as_str().unwrap().parse().unwrap();
+        let suffix = recorded.as_object_mut().unwrap().remove("suffix");
+        assert_eq!((recorded, suffix.is_some()), (own, reason == "RecordsGone"));
     }
 }

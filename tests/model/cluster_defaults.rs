@@ -148,7 +148,7 @@ async fn a_restored_cluster_is_new_but_keeps_its_records() {
     file["spec"]["auth"] = json!({ "enabled": true, "mechanism": "scram" });
     world.apply_and_settle(file).await;
     assert!(world.fleet.proxy().policy(&world.sim).unwrap().0.rules);
-    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.confirm(CLUSTERS, "x", "RestoredRecordsKept");
     changed(&world, json!({ "restoreFrom": null })).await;
     assert_keeps_records_by_default(&world).await;
 }
@@ -168,7 +168,7 @@ async fn restore_from_is_reported_as_ignored_only_if_the_cluster_has_started_emp
     let world: World = World::started();
     restores_end(&world.sim, written());
     world.apply_and_settle(file).await;
-    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.confirm(CLUSTERS, "x", "RestoredRecordsKept");
     world.settle().await.unwrap();
     assert!(!is_reported(&world), "{:#}", status(&world));
 }

@@ -139,7 +139,7 @@ mod long {
     async fn a_cluster_whose_volumes_may_hold_records_does_not_become_standalone() {
         for annotation in ["rivven.io/formed", "rivven.io/adopt-volumes"] {
             let world = crashing().await;
-            world.annotate(CLUSTERS, "x", annotation, Some("true"));
+            world.record(CLUSTERS, "x", annotation, "true");
             change(&world, &single("latest"));
             world.pass(30).await;
             assert_eq!(

@@ -128,7 +128,9 @@ async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised
     );
     let world = upgraded::<Clustered>(CLUSTER).await;
     let claims = (0..3).map(|nth| format!("Patch persistentvolumeclaims data-rivven-x-{nth}"));
-    let expected = claims.chain([BUDGET_UPDATE.to_owned()]).collect();
+    // The ConfigMap records that the cluster is an older one.
+    let updates = ["Update configmaps rivven-x-config", BUDGET_UPDATE];
+    let expected = claims.chain(updates.map(str::to_owned)).collect();
     assert_eq!(
         (written(&world), self::advice(&world)),
         (expected, None),

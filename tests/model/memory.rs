@@ -23,6 +23,8 @@ fn metadata<B: Served>(world: &World<B>, resource: &str, name: &str) -> Value {
     let object = world.find(resource, name);
     let mut metadata = object.unwrap_or_default()["metadata"].take();
     metadata["resourceVersion"] = Value::Null;
+    // A recorded request stays in the status alone.
+    metadata["annotations"][names::RESTARTED_AT] = Value::Null;
     metadata
 }
 

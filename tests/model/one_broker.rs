@@ -406,7 +406,7 @@ mod long {
             assert_eq!(world.fleet.writes(), writes, "case {case}");
             assert!(!prunes(&world));
 
-            world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+            world.confirm(CLUSTERS, "x", "RecordsGone");
             reports(&world, "AsWanted").await;
             assert!(prunes(&world));
             assert_eq!(world.fleet.writes().len() > writes.len(), with_topics);
@@ -526,7 +526,10 @@ mod long {
             [
                 "RecordsGone",
                 "the records are gone",
-                "kubectl annotate rivvencluster x -n default rivven.io/canary-",
+                &format!(
+                    "kubectl annotate rivvencluster x -n default --overwrite rivven.io/confirm-loss={}",
+                    text(&status(&world)["confirmations"][0]["id"])
+                ),
             ],
         );
 

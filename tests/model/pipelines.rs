@@ -152,7 +152,8 @@ mod long {
             assert_eq!(world.phase(TOPICS, "t.first"), "Ready");
             let sink = &world.status(CONNECTS, "other")["connectors"][0];
             for status in [sink, &world.status(TOPICS, "t.later")] {
-                let command = "annotate rivvencluster x rivven.io/packed-topics-`";
+                let command =
+                    "annotate rivvencluster x -n default --overwrite rivven.io/confirm-loss=";
                 assert_eq!(
                     status["message"].to_string().contains(command),
                     expected,
@@ -162,7 +163,11 @@ mod long {
             assert_eq!(sink["state"] == "Running", !expected);
             assert_eq!(world.fleet.topics().contains_key("t.later"), !expected);
         };
-        let confirm = || world.annotate(CLUSTERS, "x", "rivven.io/packed-topics", None);
+        let confirm = || {
+            let refusal = world.status(TOPICS, "t.later").to_string();
+            world.confirm_id(CLUSTERS, "x", &refusal);
+        };
+        is_refused(true).await;
         // This is too early, so the record returns.
         confirm();
         for setting in [Some(true), Some(false), None] {

@@ -297,7 +297,7 @@ async fn the_proxy_reports_aborted_ranges_and_each_loss_until_it_is_acknowledged
     assert_eq!(world.warnings("ManyAbortedRecords"), 1);
     assert_phase(&status(&world), "Ready", "RecordsLost");
 
-    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+    world.confirm(CLUSTERS, "x", "RecordsLost");
     world.restart();
     report(&world, 0, &["offsets 5..90", "a damaged journal"]).await;
     let lost = text(&condition(&status(&world), "RecordsLost")["message"]);
@@ -320,7 +320,9 @@ async fn an_acknowledged_loss_stays_so_when_it_gets_an_id_and_then_another_text(
             .report("proxy", json!({ "losses": [loss], "lossIds": ids }));
         world.pass(120).await;
         assert_phase(&status(&world), "Ready", reason);
-        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        if reason == "RecordsLost" {
+            world.confirm(CLUSTERS, "x", reason);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The rebuild of a lost volume, with several nodes and with an operator that is killed.
 
-mod histories;
+pub mod histories;
 mod installation;
 mod old_volumes;
 mod statuses;
@@ -219,7 +219,7 @@ mod long {
             world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
             rebuilt(&world).await;
             assert!(!prunes(&world));
-            world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+            world.confirm(CLUSTERS, "x", "RecordsLost");
             world.settle().await.unwrap();
             assert!(prunes(&world) && condition(&status(&world), "RecordsLost").is_null());
             assert_eq!(status(&world)["reason"], "AsWanted");
@@ -285,7 +285,7 @@ mod long {
         world.fleet.publish("orders", 0, 5, None);
         world.pass(600).await;
         assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
-        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        world.confirm(CLUSTERS, "x", "RecordsLost");
         until(&world, "expired", |_| {
             world.fleet.read("orders", 0).0.is_empty()
         })
@@ -317,7 +317,7 @@ mod long {
         world.fleet.publish("orders", 0, 5, Some(an_hour_earlier));
         world.fleet.publish("orders", 0, 1, None);
         rebuilt(&world).await;
-        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        world.confirm(CLUSTERS, "x", "RecordsLost");
         world.pass(400).await;
         assert_eq!(world.phase(TOPICS, "orders"), "Ready");
         assert_eq!(world.fleet.read("orders", 0).0, [0, 1, 2, 3, 4, 5]);
@@ -430,7 +430,7 @@ mod long {
             "{kept}"
         );
         assert_eq!(world.fleet.read("orders", 0).0.len(), 5);
-        world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+        world.confirm(CLUSTERS, "x", "RestoredRecordsKept");
         until(&world, "expired", |_| {
             world.fleet.read("orders", 0).0.is_empty()
         })

@@ -118,7 +118,7 @@ async fn a_restore_of_no_records_is_reported_until_it_is_confirmed() {
     let warns = |event: &Value| event["reason"] == "NothingRestored" && event["type"] == "Warning";
     assert!(events.iter().any(warns));
 
-    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.confirm(CLUSTERS, "x", "NothingRestored");
     world.settle().await.unwrap();
     assert_eq!(
         status(&world)["message"],
@@ -380,7 +380,7 @@ async fn both_kinds_of_restore_report_the_records_that_their_backup_has_missed()
             "{status:#}"
         );
     }
-    world.annotate(CLUSTERS, "x", "rivven.io/restored", None);
+    world.confirm(CLUSTERS, "x", "RestoreIncomplete");
     world.settle().await.unwrap();
     assert_eq!(
         status(&world)["message"],

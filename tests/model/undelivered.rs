@@ -376,7 +376,7 @@ mod long {
         let metrics = world.scrape();
         assert_has(&metrics, r#"type="RecordsDelivered",status="False""#);
 
-        world.annotate(CONNECTS, "p", UNDELIVERED, None);
+        world.confirm(CONNECTS, "p", "UndeliveredRecordsDeleted");
         pass(&world, 70).await;
         assert_eq!(lost(&world), "");
         assert_eq!(world.status(CONNECTS, "p")["reason"], "AsWanted");

@@ -147,7 +147,7 @@ async fn a_cluster_of_latest_starts_from_a_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn latest_stays_unresolved_on_a_volume_of_a_newer_or_unknown_version() {
+async fn latest_stays_unresolved_after_a_newer_version_but_not_on_an_adopted_volume() {
     let world: World = World::with(cluster(&json!({ "replicas": 1, "version": "0.0.99" }))).await;
     changed(&world, json!({ "version": "latest" })).await;
     assert_eq!(tag(&world), "latest");
@@ -159,7 +159,7 @@ async fn latest_stays_unresolved_on_a_volume_of_a_newer_or_unknown_version() {
         .await;
     world.annotate(CLUSTERS, "x", "rivven.io/adopt-volumes", Some("true"));
     reports(&world, "AsWanted").await;
-    assert_eq!(tag(&world), "latest");
+    assert_eq!(tag(&world), "0.0.22");
 }
 
 #[tokio::test(start_paused = true)]

@@ -53,6 +53,7 @@ fn records_of_rollouts_keep_their_json() {
 fn records_of_losses_and_recoveries_keep_their_json() {
     assert_round_trip::<cluster::canary::State>(&json!({
         "created": true,
+        "suffix": "_20200101T000000Z",
         "lostAt": TIME,
         "refusal": { "container": "a", "message": "b" },
         "replacedPod": "c",

@@ -10,9 +10,14 @@ use serde_json::Value;
 
 /// The annotation that requests a rebuild: `latest`, or a time.
 pub const REBUILD: &str = "rivven.io/rebuild";
+pub const CANARY: &str = "rivven.io/canary";
+pub const RECORDS_LOST: &str = "rivven.io/records-lost";
+pub const RESTORED: &str = "rivven.io/restored";
 pub const RECOVERY: &str = "rivven.io/recovery";
 pub const TAKE_OVER: &str = "rivven.io/take-over-archive";
 const REBUILD_STATE: &str = "rivven.io/rebuild-state";
+/// The value that erases one of the plugin's own records. The operator restores a record that is merely missing.
+pub const ERASED: &str = "";
 
 /// The recovery that was begun on a cluster.
 pub fn recovery(cluster: &Value) -> Option<Record> {
@@ -27,7 +32,17 @@ pub fn unswitched_recovery(cluster: &Value) -> Option<Record> {
 }
 
 pub fn canary(cluster: &Value) -> canary::State {
-    state(cluster, Confirmation::CANARY).unwrap_or_default()
+    state(cluster, CANARY).unwrap_or_default()
+}
+
+/// Whether a person has confirmed a loss that the status still reports.
+pub fn is_confirmed(cluster: &Value, reason: Reason) -> bool {
+    let confirmed = annotation(cluster, Confirmation::LOSS).unwrap_or_default();
+    let entries = cluster["status"]["confirmations"].as_array().into_iter();
+    let mut reported = entries
+        .flatten()
+        .filter(|it| it["reason"] == reason.as_str());
+    reported.any(|it| confirmed.split(',').any(|id| it["id"] == id.trim()))
 }
 
 pub fn is_protected(cluster: &Value) -> bool {

@@ -53,7 +53,8 @@ impl<'a> Running<'a> {
     }
 }
 
-/// The same before a spec is accepted. A volume that is not new may have been written by any version.
-pub fn of_first_spec(has_new_volume: bool, is_allowed: bool) -> Option<(&'static str, bool)> {
-    (has_new_volume && is_allowed).then_some((NEWEST, false))
+/// The same before a spec is accepted. A workload of another version stays, because it may be newer. Any volume is
+/// safe, as long as no release is newer than [`NEWEST`].
+pub fn of_first_spec(has_other_workload: bool, is_allowed: bool) -> Option<(&'static str, bool)> {
+    (!has_other_workload && is_allowed).then_some((NEWEST, false))
 }

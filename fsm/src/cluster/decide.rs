@@ -145,14 +145,16 @@ fn with_canary(context: &PlanContext<'_>, intent: Intent<Step>) -> Intent<Step> 
     findings.extend(outages::findings(context, intent.phase, &intent.cause));
     findings.extend(sidecars::findings(observed, intent.phase, reason));
     findings.extend(restore::unconfirmed_damage(observed));
-    let canary_steps = canary::steps(observed, &intent.steps);
+    let of_canary = canary::step(observed, &intent.steps).into_iter();
+    let (creation, record): (Vec<_>, Vec<_>) = of_canary.partition(Step::is_background);
     let cause = match outages::action(context, reason) {
         Some(action) => intent.cause.with_action(action),
         None => intent.cause,
     };
     Intent { cause, ..intent }
         .with_findings(findings)
-        .with_steps(canary_steps)
+        .with_steps(record)
+        .with_background(creation)
         .with_background(storage::refresh_pods(observed))
         .requeue_after(context.expansion.changes_in)
         .requeue_after(outages::requeue_after(observed))

@@ -147,9 +147,11 @@ pub enum Step {
     },
     /// The operator has finished its cleanup, so Kubernetes may delete the object.
     RemoveFinalizer,
-    /// Creates the canary topic and writes a record to it, if the broker still runs in this container.
+    /// Creates the canary topic and writes a record to it, if the broker still runs in this container. Only then does
+    /// it record the `state`, because a recorded topic that is missing counts as a data loss.
     CreateCanary {
         container: String,
+        state: Box<canary::State>,
     },
     /// Records the canary's results on the cluster. A first canary also records that the volume is in use.
     RecordCanary(canary::State),
@@ -220,7 +222,8 @@ impl Step {
     pub const fn is_background(&self) -> bool {
         matches!(
             self,
-            Self::RecordAborted { .. }
+            Self::CreateCanary { .. }
+                | Self::RecordAborted { .. }
                 | Self::RecordLosses { .. }
                 | Self::LabelClaim { .. }
                 | Self::RecordNamespaces { .. }
@@ -255,6 +258,15 @@ impl Step {
                 | Self::RecordCaPublication { .. }
                 | Self::RecordCaReplacement
         )
+    }
+
+    /// The state of the canary that the step records.
+    pub fn canary(&self) -> Option<&canary::State> {
+        match self {
+            Self::CreateCanary { state, .. } => Some(state),
+            Self::RecordCanary(state) => Some(state),
+            _ => None,
+        }
     }
 
     /// Whether the step configures external access. Brokers do not need it, so a failure blocks nothing.
@@ -342,7 +354,7 @@ impl Step {
 
 impl ReconcileStep for Step {
     fn policy(&self) -> StepPolicy {
-        let is_of_canary = matches!(self, Self::CreateCanary { .. } | Self::RecordCanary(_));
+        let is_of_canary = self.canary().is_some();
         let is_harmless = match self {
             // A new pod template restarts the brokers, and a restore overwrites a volume.
             Self::Apply(object) => !matches!(object, Object::StatefulSet | Object::RestoreJob),
@@ -372,7 +384,9 @@ impl ReconcileStep for Step {
                             ..
                         }
                 ),
+                reports_success: !is_of_canary,
                 has_event: !self.is_bookkeeping(),
+                precedes_status: is_of_canary,
                 ..StepPolicy::background(self)
             };
         }

@@ -5,7 +5,7 @@ use super::subscription::SharedGroups;
 use crate::phase::{Kind, Phase};
 use crate::reconcile::Meta;
 use crate::retention::{Losses, risk_finding};
-use crate::status::{Cause, Confirmation, Finding, Reason};
+use crate::status::{Cause, Confirmation, Finding, Reason, Record};
 
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
@@ -47,8 +47,9 @@ impl Warnings {
             .matched_dead_letters
             .as_ref()
             .filter(|_| phase == Phase::Ready);
+        let undelivered = self.undelivered.as_ref().and_then(Losses::finding);
         let findings = [
-            self.undelivered.as_ref().and_then(Losses::finding),
+            undelivered.map(|it| meta.offer(Kind::Connect, Record::Undelivered, it)),
             self.risks.as_ref().map(risk_finding),
             self.stale_tables.finding(),
             of_connectors.map(|(finding, first)| finding.with_summary(first)),

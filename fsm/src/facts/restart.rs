@@ -42,3 +42,40 @@ impl Failure {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::Container;
+
+    #[test]
+    fn a_client_that_starts_as_the_broker_returns_has_not_met_the_restart() {
+        let back_at = DateTime::UNIX_EPOCH + TimeDelta::hours(1);
+        let broker = Pod {
+            uid: "broker".to_owned(),
+            revision: "current".to_owned(),
+            ready: true,
+            ready_changed: Some(back_at),
+            created: DateTime::UNIX_EPOCH,
+            orphan: false,
+            restart_asked: false,
+            held: None,
+            terminating: false,
+            gone_by: None,
+            unschedulable: None,
+            failed: None,
+            container: Container::Running,
+            restarts: 0,
+            last_exit: None,
+        };
+        for (seconds_before, is_explained) in [(0, false), (1, true)] {
+            let failure = Failure {
+                started_at: back_at - TimeDelta::seconds(seconds_before),
+                failed_at: None,
+                has_other_cause: false,
+            };
+            let found = failure.is_explained_by_restart(&Cluster::Missing, Some(&broker), None);
+            assert_eq!(found, is_explained);
+        }
+    }
+}

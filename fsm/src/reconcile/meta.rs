@@ -1,10 +1,12 @@
 //! What the observations of all kinds begin with.
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, TimeDelta, Utc};
 
 use super::steps::ReconcileStep;
-use crate::phase::Phase;
-use crate::status::{ConditionType, Finding, Ignored, Reason};
+use crate::phase::{Kind, Phase};
+use crate::status::{ConditionType, Confirmation, Finding, Ignored, Reason, Record};
 
 /// How long a first certificate or a first backup may take without a Warning.
 const OVERDUE_AFTER: TimeDelta = TimeDelta::minutes(10);
@@ -14,6 +16,7 @@ const OVERDUE_AFTER: TimeDelta = TimeDelta::minutes(10);
 pub struct Meta {
     pub namespace: String,
     pub name: String,
+    pub uid: String,
     pub now: DateTime<Utc>,
     /// `status.phase`, from which the next transition starts.
     pub last_phase: Option<Phase>,
@@ -27,6 +30,10 @@ pub struct Meta {
     pub refused_steps: Vec<(String, String)>,
     /// The types of the conditions that the stored status has as False, and since when.
     pub false_since: Vec<(String, DateTime<Utc>)>,
+    /// The id of each record that the object has.
+    pub record_ids: BTreeMap<Record, String>,
+    /// The ids that a person has confirmed.
+    pub confirmed_losses: Vec<String>,
 }
 
 impl Meta {
@@ -38,6 +45,26 @@ impl Meta {
     /// The arguments that select the object in a command.
     pub(crate) fn arguments(&self) -> String {
         format!("{} -n {}", self.name, self.namespace)
+    }
+
+    /// Returns the confirmation that erases a record. `None`: the object does not have that record yet.
+    pub fn confirmation(&self, record: Record) -> Option<Confirmation> {
+        let id = self.record_ids.get(&record)?;
+        Some(Confirmation::set(Confirmation::LOSS, id))
+    }
+
+    pub(crate) fn is_confirmed(&self, loss_id: &str) -> bool {
+        self.confirmed_losses.iter().any(|it| it == loss_id)
+    }
+
+    /// Lets a person confirm the `finding`, which reports this record of an object of this kind.
+    pub(crate) fn offer(&self, kind: Kind, record: Record, finding: Finding) -> Finding {
+        match self.confirmation(record) {
+            Some(confirmation) => finding
+                .ending_with_command(confirmation.command(kind, self.key()))
+                .confirmed_by(confirmation),
+            None => finding,
+        }
     }
 
     /// Reports the first of these `steps` that Kubernetes has refused.

@@ -3,7 +3,8 @@
 use super::kept::Scope;
 use crate::facts::quantity;
 use crate::phase::Kind;
-use crate::status::{ConditionType, Confirmation, Finding, Reason};
+use crate::reconcile::Meta;
+use crate::status::{ConditionType, Finding, Reason, Record};
 
 /// The state of retention on a cluster whose brokers do not enforce it themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,10 +108,10 @@ impl Enforcement {
 }
 
 /// Reports the expired `records` that are kept because the user has not confirmed a restore yet.
-pub(crate) fn kept_records(records: u64, cluster: (&str, &str)) -> Option<Finding> {
+pub(crate) fn kept_records(records: u64, cluster: &Meta) -> Option<Finding> {
+    let confirmation = cluster.confirmation(Record::Restored)?;
     (records > 0).then(|| {
-        let confirmation = Confirmation::delete(Confirmation::RESTORED);
-        let command = confirmation.command(Kind::Cluster, cluster);
+        let command = confirmation.command(Kind::Cluster, cluster.key());
         let seen = format!(
             "{records} records are past their retention, and are kept because the cluster was restored"
         );

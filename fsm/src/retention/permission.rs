@@ -88,3 +88,21 @@ impl Permission {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_permission_names_its_cause() {
+        for (is_current, cause) in [(false, "cannot read"), (true, "takes requests")] {
+            let preconditions = Preconditions {
+                is_current,
+                scope: Some(Scope::All),
+                ..Preconditions::default()
+            };
+            let obstacle = preconditions.obstacle();
+            assert!(obstacle.is_some_and(|it| it.text().contains(cause)));
+        }
+    }
+}

@@ -248,3 +248,18 @@ impl Tail {
         (known.start > log.first).then_some(known.start)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_records_are_cut_as_soon_as_the_known_ones_reach_the_limit() {
+        let log = Log { first: 0, next: 10 };
+        for (bytes, cut) in [(99, None), (100, Some(9))] {
+            let mut tail = Tail::new(log, 100);
+            tail.known.add(Weighed { offset: 9, bytes }, 1);
+            assert_eq!(tail.cut(log, 100), cut);
+        }
+    }
+}

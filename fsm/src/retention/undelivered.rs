@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 
 use super::aged::Millis;
-use crate::status::{Cause, Confirmation, Finding, Reason};
+use crate::status::{Cause, Finding, Reason};
 use crate::text::count;
 
 /// These limits keep the annotation below 64 KiB.
@@ -91,8 +91,7 @@ impl Losses {
             findings.push("retention deleted undelivered records, but the annotation that counts them cannot be read".to_owned());
         }
         let finding = Finding::warning(Reason::UndeliveredRecordsDeleted, findings)?
-            .with_summary("retention deleted records that a sink had not delivered")
-            .confirmed_by(Confirmation::delete(Confirmation::UNDELIVERED));
+            .with_summary("retention deleted records that a sink had not delivered");
         Some(finding)
     }
 }

@@ -1,24 +1,19 @@
 //! How a person confirms a finding, such as a loss, so that it is no longer reported.
 
+use chrono::{DateTime, Utc};
+use sha2::{Digest, Sha256};
+
 use crate::phase::Kind;
 use crate::shell;
 
-/// The change of an annotation that confirms a finding.
+/// The id of a finding, and the annotation that must name it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Confirmation {
     pub annotation: &'static str,
-    /// The id of the finding, which the annotation must name. `None`: the annotation must be deleted.
-    pub id: Option<String>,
+    pub id: String,
 }
 
 impl Confirmation {
-    pub const CANARY: &str = "rivven.io/canary";
-    pub const FORMED: &str = "rivven.io/formed";
-    pub const RECORDS_LOST: &str = "rivven.io/records-lost";
-    pub const RESTORED: &str = "rivven.io/restored";
-    pub const UNDELIVERED: &str = "rivven.io/undelivered";
-    pub const CA: &str = "rivven.io/ca";
-    pub const CA_REPLACED: &str = "rivven.io/ca-replaced";
     pub const DAMAGE: &str = "rivven.io/confirm-damage";
     pub const OPEN: &str = "rivven.io/confirm-open";
     pub const LOSS: &str = "rivven.io/confirm-loss";
@@ -26,27 +21,51 @@ impl Confirmation {
     pub const MOVE: &str = "rivven.io/confirm-move";
     pub const SLOTS: &str = "rivven.io/confirm-slots";
 
-    pub(crate) const fn delete(annotation: &'static str) -> Self {
+    pub fn set(annotation: &'static str, id: &str) -> Self {
         Self {
             annotation,
-            id: None,
+            id: id.to_owned(),
         }
     }
 
-    pub(crate) fn set(annotation: &'static str, id: &str) -> Self {
-        Self {
-            annotation,
-            id: Some(id.to_owned()),
-        }
-    }
-
-    /// Returns the command that makes this change.
-    pub(crate) fn command(&self, kind: Kind, (namespace, name): (&str, &str)) -> String {
+    /// Returns the command that sets the annotation.
+    pub fn command(&self, kind: Kind, (namespace, name): (&str, &str)) -> String {
         let resource = kind.as_str().to_lowercase();
-        let change = match &self.id {
-            Some(id) => format!("--overwrite {}={}", self.annotation, shell::word(id)),
-            None => format!("{}-", self.annotation),
-        };
-        format!("kubectl annotate {resource} {name} -n {namespace} {change}")
+        let (annotation, id) = (self.annotation, shell::word(&self.id));
+        format!("kubectl annotate {resource} {name} -n {namespace} --overwrite {annotation}={id}")
     }
+}
+
+/// A record that the operator erases when a person confirms its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Record {
+    Ca,
+    CaReplaced,
+    Formed,
+    PackedTopics,
+    RecordsLost,
+    Restored,
+    Undelivered,
+    UsedBy,
+}
+
+impl Record {
+    pub const ALL: [Self; 8] = [
+        Self::Ca,
+        Self::CaReplaced,
+        Self::Formed,
+        Self::PackedTopics,
+        Self::RecordsLost,
+        Self::Restored,
+        Self::Undelivered,
+        Self::UsedBy,
+    ];
+}
+
+/// Returns the id of a loss. It fits no other object and no later loss, so a confirmation may stay in Git.
+pub fn loss_id(uid: &str, subject: &str, content: &str, detected_at: DateTime<Utc>) -> String {
+    let at = detected_at.timestamp_millis();
+    let digest = Sha256::digest(format!("{uid}\n{subject}\n{at}\n{content}"));
+    // The prefix keeps YAML from reading an id as a number.
+    format!("loss-{digest:.12x}")
 }

@@ -46,6 +46,8 @@ pub struct Finding {
     /// The reason's general remedy, if the condition ends with it.
     remedy: Option<&'static str>,
     pub(super) confirmation: Option<Confirmation>,
+    /// The command that confirms it. Only the condition has it, after the remedy, which says what to try first.
+    command: Option<String>,
     pub(super) condition_type: Option<ConditionType>,
     /// `None`: the status that is not healthy.
     condition_status: Option<ConditionStatus>,
@@ -71,6 +73,7 @@ impl Finding {
             action: None,
             remedy: None,
             confirmation: None,
+            command: None,
             condition_type: reason.condition(),
             condition_status: None,
             rank: reason.rank(),
@@ -237,6 +240,11 @@ impl Finding {
         self
     }
 
+    pub(crate) fn ending_with_command(mut self, command: String) -> Self {
+        self.command = Some(command);
+        self
+    }
+
     pub(crate) fn concerning(mut self, on: Option<String>) -> Self {
         self.on = on;
         self
@@ -276,9 +284,12 @@ impl Finding {
             kind,
             status: self.condition_status.unwrap_or(unhealthy.into()),
             reason: self.reason,
-            message: match self.remedy {
-                Some(remedy) => format!("{}. {remedy}", self.text()),
-                None => self.text(),
+            message: match (self.remedy, &self.command) {
+                (Some(remedy), Some(command)) => {
+                    format!("{}. {remedy} To confirm: {command}", self.text())
+                }
+                (Some(remedy), None) => format!("{}. {remedy}", self.text()),
+                (None, _) => self.text(),
             },
         })
     }

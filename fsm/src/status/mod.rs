@@ -17,7 +17,7 @@ pub use cause::Cause;
 pub(crate) use compose::Assessment;
 pub use compose::{Planned, Status};
 pub use conditions::{ConditionStatus, ConditionType};
-pub use confirmation::Confirmation;
+pub use confirmation::{Confirmation, Record, loss_id};
 pub use finding::{Condition, Finding};
 pub use ignored::Ignored;
 pub use reasons::{Reason, Severity};

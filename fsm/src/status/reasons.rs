@@ -183,7 +183,7 @@ reasons! {
     /// The cluster has no leader, so topics cannot be created or changed.
     Warning: NoLeader => "Wait for an election. It needs more than half of the brokers up, and able to reach each other on ports 9393 and 9090.",
     /// The brokers had formed a cluster, but none of them remembers it, because all volumes are new or empty.
-    Critical: MembershipLost needs action [Gone, MembershipKept] => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
+    Critical: MembershipLost needs action [Gone, MembershipKept] => "Restore the volumes. To start again without their records, run `kubectl rivven confirm`.",
     /// The state of the partitions could not be read from the brokers.
     Warning: PartitionsUnknown => "Wait; no broker is restarted until the state is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
     /// The brokers reject the operator's login, so the operator cannot read the state of their partitions.
@@ -454,7 +454,7 @@ reasons! {
     /// A sink is so far behind that retention may soon delete records that it has not delivered.
     Warning: SinkBehindRetention [Risk, SinksKeepUp] => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
     /// Retention deleted records that a sink had not delivered.
-    Critical: UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "If you can, deliver the records from a backup or from their source. Then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
+    Critical: UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "If you can, deliver the records from a backup or from their source. Then run `kubectl rivven confirm`. See docs/on-call.md#a-sink-loses-records.",
     /// A CDC source has stopped, because the database has discarded changes that had not reached the topic.
     Warning: ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/pipelines/cdc.md#when-changes-are-lost.",
     /// A table in the database or in a bucket differs from its topic.
@@ -485,7 +485,7 @@ reasons! {
     Warning: BackupBehind [Outage] => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. The backup retries by itself. If the operator cannot reach the backup pod, see docs/run/meshes.md.",
     /// Restored records are older than their topic's retention. To protect them, no record is deleted until you confirm
     /// that they may expire.
-    Info: RestoredRecordsKept [Notice, RetentionEnforced] => "Raise the retention of the topics that you need. Then delete the annotation `rivven.io/restored` of the cluster, after which all expired records are deleted.",
+    Info: RestoredRecordsKept [Notice, RetentionEnforced] => "Raise the retention of the topics that you need. Then run `kubectl rivven confirm`, after which all expired records are deleted.",
     /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
     Critical: VolumeLost => "Use the old volume if it still exists, and otherwise the backup. `kubectl rivven recover` lists both. To start empty instead, confirm the loss. See docs/repair/recover.md#the-volume-is-lost.",
     /// A new volume is being written from the backup.
@@ -494,17 +494,17 @@ reasons! {
     Warning: RebuildImpossible [Advice, RebuildPossible] => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
     /// Either the volume was rebuilt from the backup, which may lack the newest records, or the proxy has found records
     /// that the broker cannot read.
-    Warning: RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
+    Warning: RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`. Until then no record expires and no restore point is deleted.",
     /// The broker deleted records before the backup had saved them, or a file of the archive is damaged and cannot
     /// be repaired.
     Critical: RecordsNotSaved needs action [Loss, ArchiveComplete] => "If records expired unsaved, raise the topic's retention, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
     /// A rebuild from the backup that `storage.rebuild` names would not bring everything back.
     Info: RebuildIncomplete [Advice, RebuildComplete] => "Fix the backup, or change the setting that the message names, unless that setting is intended. `storage.rebuild.backupRef` chooses the RivvenBackup.",
     /// The restored backup lacks records or topics that were never saved.
-    Warning: RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore or, after `restoreFrom`, the cluster's annotation `rivven.io/restored`. Without that annotation, restored records expire.",
+    Warning: RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore. After `restoreFrom`, run `kubectl rivven confirm` instead, which lets restored records expire.",
     /// The cluster started empty, because the backup had no records at the restore point or time that `restoreFrom`
     /// selects.
-    Warning: NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/repair/recover.md#a-new-cluster-from-the-backup. Otherwise delete the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
+    Warning: NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/repair/recover.md#a-new-cluster-from-the-backup. Otherwise run `kubectl rivven confirm`, which lets records expire.",
     /// The operator checks that the changed pod can start, before it stops the running pod.
     NoAlert: CheckingPod => "Wait; the running pod stays until the check has passed.",
     /// Kubernetes would refuse the changed pod, or could not start it, so the running pod stays.
@@ -593,10 +593,10 @@ reasons! {
     /// Retention is turned on, but the operator cannot delete expired records at the moment.
     NoAlert: RetentionWaits => "Deletion resumes when the cause in the message has ended. See docs/run/topics.md#retention.",
     /// The Secret with the CA that the operator created for this cluster is gone or damaged.
-    Warning: CaLost [Risk, CertificateValid] => "Restore that Secret. Otherwise remove the annotation `rivven.io/ca` to get a new CA, which all clients must then trust: docs/run/tls.md#a-secret-is-lost.",
+    Warning: CaLost [Risk, CertificateValid] => "Restore that Secret. Otherwise run `kubectl rivven confirm` to get a new CA, which all clients must then trust: docs/run/tls.md#a-secret-is-lost.",
     /// The CA of the brokers or of their clients was replaced in one step, with no period in which both CAs were
     /// trusted. Or a renewed certificate lacks the server name that clients verify.
-    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA, a certificate that it has signed, or the new server name. Then remove the annotation `rivven.io/ca-replaced`. To change a CA without an outage, see docs/run/tls.md#change-the-certificate-authority.",
+    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA, a certificate that it has signed, or the new server name. Then run `kubectl rivven confirm`. To change a CA without an outage, see docs/run/tls.md#change-the-certificate-authority.",
     /// A protection is configured but has no effect, usually because its section of the spec lacks `enabled: true`.
     Warning: ProtectionOff [Risk, SettingsApplied] => "Provide what the message names. If you do not want the protection, remove its settings.",
     /// A field or an annotation is accepted, but has no effect.

@@ -49,8 +49,8 @@ impl CanaryTopic {
         )
     }
 
-    /// Returns the canary topic of another cluster, if the broker has one. The lookup is cached per container.
-    pub(crate) async fn find_other(&self) -> Result<Option<String>, Error> {
+    /// Returns the broker's other canary topics. The lookup is cached per container.
+    pub(crate) async fn find_others(&self) -> Result<Vec<String>, Error> {
         let known = self.brokers.known(&self.address);
         let mut answers = self.answers(&known).await;
         if answers.others.is_none() {
@@ -61,7 +61,7 @@ impl CanaryTopic {
             let others = all.iter().filter(|it| is_reserved(it) && **it != self.name);
             answers.others = Some(others.cloned().collect());
         }
-        Ok(answers.others.iter().flatten().min().cloned())
+        Ok(answers.others.clone().unwrap_or_default())
     }
 
     /// Writes a record, unless the container has refused one before.

@@ -26,11 +26,12 @@ pub(super) async fn create_canary(
     view: &ClusterView,
     brokers: &Brokers,
     container: &str,
-) -> StepResult {
+) -> Result<(), StepError> {
     let Some((_, address)) = view.members.first() else {
         return Err(StepError::Internal("the cluster has no broker".to_owned()));
     };
-    if recorded(cluster).created {
+    let recorded = recorded(cluster);
+    if recorded.created {
         // Closes the race with a stale cache: the topic may be missing because another container
         // has started on an empty volume.
         let live = executor
@@ -45,19 +46,18 @@ pub(super) async fn create_canary(
         brokers: brokers.clone(),
         address: address.clone(),
         container_id: container.to_owned(),
-        name: canary::topic(&cluster.uid().unwrap_or_default()),
+        name: canary::topic(&recorded.own_id(&view.observation.meta.uid)),
         is_compared: false,
     };
     // The next reconcile reports a failing disk. A broker still serves without its canary.
     topic
         .create()
         .await
-        .map_err(|error| StepError::conflict(error.to_string()))?;
-    Ok(format!("topic {} created", topic.name))
+        .map_err(|error| StepError::conflict(error.to_string()))
 }
 
-/// Sends the `resourceVersion`, so that the write cannot undo a user's confirmation of data loss. The new
-/// `state` no longer shows the lost records, so those are in the same write.
+/// Sends the `resourceVersion`, so that a stale cache cannot undo a later record. The new `state`
+/// no longer shows the lost records, so those are in the same write.
 pub(crate) async fn record_canary(
     executor: &Executor,
     cluster: &mut RivvenCluster,
@@ -65,7 +65,7 @@ pub(crate) async fn record_canary(
     state: &State,
 ) -> StepResult {
     let Observation { meta, recovery, .. } = &view.observation;
-    let lost = recovery.canary.losses(meta, recovery.request.as_ref());
+    let lost = recovery.canary.losses(meta);
     let record = Record {
         cluster: cluster.uid(),
         state: state.clone(),

@@ -3,6 +3,7 @@
 mod admin;
 pub(crate) mod canary;
 mod claim;
+mod earlier_records;
 mod own_ca;
 mod record;
 mod resize;
@@ -15,7 +16,7 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::cluster::{Move, Object};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::admin::{bootstrap, run_on_leader};
 use self::canary::{create_canary, record_canary};
@@ -49,7 +50,7 @@ pub(super) async fn execute(
     step: &Step,
 ) -> StepResult {
     let executor = &ctx.executor;
-    record_earlier_records(executor, cluster, view, step).await?;
+    earlier_records::record(executor, cluster, view, step).await?;
     match step {
         Step::AddFinalizer
         | Step::Apply(_)
@@ -116,32 +117,6 @@ pub(super) fn target(cluster: &str, step: &Step) -> Option<(&'static str, String
     })
 }
 
-/// Turns the default of `storage.deleteExpired` off, before a step gives the cluster records that it has not written.
-async fn record_earlier_records(
-    executor: &Executor,
-    cluster: &mut RivvenCluster,
-    view: &ClusterView,
-    step: &Step,
-) -> Result<(), StepError> {
-    let brings_records = match step {
-        Step::AdoptVolume { .. } => true,
-        // A rebuild brings back the cluster's own records.
-        Step::ReleaseVolume { .. } => !view.observation.recovery.rebuild.stage.lacks_volume(),
-        Step::RecordCanary(state) => state.accepted_at.is_some(),
-        _ => false,
-    };
-    if brings_records && view.has_new_defaults && !cluster.has_earlier_records() {
-        executor.ensure_leader()?;
-        annotate(
-            executor,
-            cluster,
-            annotations::EARLIER_RECORDS.patch(Some(&true)),
-        )
-        .await?;
-    }
-    Ok(())
-}
-
 #[allow(clippy::too_many_lines, reason = "one arm for each step")]
 async fn run_step(
     ctx: &Context,
@@ -173,13 +148,9 @@ async fn run_step(
     };
     match step {
         Step::AddFinalizer => {
-            let mut cluster = cluster.clone();
-            if view.has_new_defaults {
-                cluster
-                    .annotations_mut()
-                    .store(annotations::NEW_DEFAULTS, &true);
-            }
-            executor.set_finalizer(&cluster, true).await
+            let mark = annotations::NEW_DEFAULTS.patch(view.has_new_defaults.then_some(&true));
+            executor.add_finalizer(cluster, mark).await?;
+            Ok("finalizer added".to_owned())
         }
         Step::RemoveFinalizer => executor.set_finalizer(cluster, false).await,
         Step::Apply(object) => apply_object(&set, *object).await,
@@ -192,7 +163,7 @@ async fn run_step(
             uid,
             restored,
         } => {
-            restore::record_restore(executor, cluster, view, restored).await?;
+            restore::record_restore(executor, &mut cluster.clone(), view, restored).await?;
             volume(claim, uid).release(restored).await
         }
         Step::AdoptVolume { claim, uid } => volume(claim, uid).adopt().await,
@@ -203,16 +174,17 @@ async fn run_step(
         Step::KeepVolume { claim, uid } => volume(claim, uid).keep().await,
         Step::DeleteVolume { claim, uid } => volume(claim, uid).delete(view).await,
         Step::Bootstrap { founder } => bootstrap(view, brokers, *founder).await,
-        Step::CreateCanary { container } => {
-            create_canary(executor, cluster, view, brokers, container).await
+        Step::CreateCanary { container, state } => {
+            create_canary(executor, cluster, view, brokers, container).await?;
+            record_canary(executor, cluster, view, state).await
         }
         Step::RecordCanary(state) => record_canary(executor, cluster, view, state).await,
         Step::RecordRebuild(stage) => {
             restore::record_rebuild(executor, cluster, view, *stage).await
         }
-        Step::StartEmpty => restore::start_empty(executor, cluster).await,
+        Step::StartEmpty => restore::start_empty(executor, cluster, view).await,
         Step::RetainVolume { volume } => restore::retain_volume(executor, cluster, volume).await,
-        Step::MarkFormed => mark_formed(executor, key).await,
+        Step::MarkFormed => mark_formed(executor, cluster).await,
         Step::RecordMoves { moves } => record_moves(executor, cluster, moves).await,
         Step::AddLearner { .. }
         | Step::ChangeVoters { .. }
@@ -300,23 +272,24 @@ async fn run_step(
     }
 }
 
-async fn mark_formed(executor: &Executor, key: ObjectKey<'_>) -> StepResult {
-    let annotations = annotations::FORMED.patch(Some(key.uid));
-    let patch = json!({ "metadata": { "uid": key.uid, "annotations": annotations } });
-    executor
-        .merge::<RivvenCluster>(key.namespace, key.name, patch)
-        .await?;
+async fn mark_formed(executor: &Executor, cluster: &mut RivvenCluster) -> StepResult {
+    let annotations = annotations::FORMED.patch(cluster.uid().as_deref());
+    annotate(executor, cluster, annotations).await?;
     Ok("recorded that the cluster was formed".to_owned())
 }
 
-async fn record_moves(executor: &Executor, cluster: &RivvenCluster, moves: &[Move]) -> StepResult {
+async fn record_moves(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    moves: &[Move],
+) -> StepResult {
     let value = (!moves.is_empty()).then(|| moves::text(moves));
-    // The `resourceVersion` keeps a stale list of moves from replacing a newer one.
-    let (key, version) = (ObjectKey::of(cluster), cluster.resource_version());
-    let metadata = json!({ "uid": key.uid, "resourceVersion": version, "annotations": annotations::MOVES.patch(value.as_deref()) });
-    executor
-        .merge::<RivvenCluster>(key.namespace, key.name, json!({ "metadata": metadata }))
-        .await?;
+    annotate(
+        executor,
+        cluster,
+        annotations::MOVES.patch(value.as_deref()),
+    )
+    .await?;
     Ok(format!("recorded that {} replicas are moving", moves.len()))
 }
 

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
+use rivven_fsm::cluster::{Restored, canary};
 use serde_json::{Value, json};
 
 use super::record::annotate;
@@ -15,6 +15,7 @@ use crate::cluster::view::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::{Executor, MANAGER};
 use crate::names;
+use crate::shared::canary::{RECORD, Record};
 use crate::shared::rebuild::{STATE, State, recorded};
 
 /// Sends the `resourceVersion`, so that a stale cache cannot undo a later stage or miss a pause.
@@ -38,7 +39,9 @@ pub(super) fn stage_patch(cluster: &RivvenCluster, view: &ClusterView, stage: St
     record.stage = stage;
     record.volume_bytes = view.observation.recovery.rebuild.volume_bytes();
     // A cluster that was never rebuilt keeps no trace of the setting.
-    let is_needed = stage != Stage::Off || record.rebuilt_at.is_some() || record.has_started_empty;
+    let is_needed = stage != Stage::Off
+        || record.rebuilt_at.or(record.earlier_records_at).is_some()
+        || record.has_started_empty;
     let mut annotations = STATE.patch(is_needed.then_some(&record));
     // A request while the claim of a blank volume exists would approve a later rebuild.
     if !stage.lacks_volume() || view.observation.recovery.rebuild.is_blank {
@@ -48,19 +51,32 @@ pub(super) fn stage_patch(cluster: &RivvenCluster, view: &ClusterView, stage: St
 }
 
 /// This is one write, so that the protection cannot end while the cluster still expects records.
-pub(crate) async fn start_empty(executor: &Executor, cluster: &mut RivvenCluster) -> StepResult {
+pub(crate) async fn start_empty(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    view: &ClusterView,
+) -> StepResult {
     let mut annotations = STATE.patch(Some(&State {
         stage: Stage::Off,
         has_started_empty: true,
         ..recorded(cluster)
     }));
-    annotations.erase(annotations::CANARY);
+    annotations.store(RECORD, &new_canary(view));
     annotations.erase(annotations::REBUILD);
     annotations.erase(annotations::RECOVERY);
     // On the new volume, the same offsets are other records.
     annotations.erase(annotations::LOSSES_SEEN);
     annotate(executor, cluster, annotations).await?;
     Ok("the loss of the volume is confirmed, so an empty broker starts".to_owned())
+}
+
+/// Gives the canary of the next volume its own name.
+fn new_canary(view: &ClusterView) -> Record {
+    let meta = &view.observation.meta;
+    Record {
+        cluster: Some(meta.uid.clone()),
+        state: canary::State::of_new_volume(meta.now),
+    }
 }
 
 /// Records the name first, so that a stale cache of the cluster cannot change the volume.
@@ -90,16 +106,16 @@ pub(crate) async fn retain_volume(
 /// Records that the volume is from a backup, before a broker can start on it and its records expire.
 pub(super) async fn record_restore(
     executor: &Executor,
-    cluster: &RivvenCluster,
+    cluster: &mut RivvenCluster,
     view: &ClusterView,
     Restored { point, records }: &Restored,
 ) -> Result<(), StepError> {
-    // No backup has the canary topic.
-    let mut annotations = annotations::CANARY.patch(None);
     let is_rebuild = matches!(
         view.observation.recovery.rebuild.stage,
         Stage::Rebuilding { .. }
     );
+    // No backup has the canary topic.
+    let mut annotations = RECORD.patch(is_rebuild.then(|| new_canary(view)).as_ref());
     if let Some(lost) = view.lost.as_ref().filter(|_| is_rebuild) {
         annotations.store(
             annotations::RECORDS_LOST,
@@ -126,5 +142,5 @@ pub(super) async fn record_restore(
             },
         );
     }
-    annotate(executor, &mut cluster.clone(), annotations).await
+    annotate(executor, cluster, annotations).await
 }

@@ -2,7 +2,7 @@
 
 use kube::ResourceExt;
 use rivven_fsm::cluster::Partitions;
-use rivven_fsm::cluster::canary::{Canary, Probe, State, Topic};
+use rivven_fsm::cluster::canary::{self, Canary, Probe, State, Topic};
 
 use super::basis::Basis;
 use crate::annotations::Annotations;
@@ -17,7 +17,7 @@ use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::canary::{RECORD, recorded, topic};
 use crate::shared::credentials::Credentials;
 
-pub(crate) async fn observe(basis: &Basis<'_>) -> Canary {
+pub(crate) async fn observe(basis: &Basis<'_>, is_recovery_requested: bool) -> Canary {
     let (observer, cluster) = (basis.observer, basis.live.cluster);
     let recorded = recorded(cluster);
     let (probe, other_topic) = probe(basis, &recorded).await.unzip();
@@ -28,17 +28,23 @@ pub(crate) async fn observe(basis: &Basis<'_>) -> Canary {
         &Credentials::default(),
     );
     let claim = basis.first_claim().filter(|it| it.bound);
+    let other_topic = other_topic.flatten();
+    let earlier_suffix = other_topic
+        .as_ref()
+        .and_then(|it| canary::suffix(it, basis.live.key.uid));
     Canary {
         recorded,
         inheritable: inheritable(observer, cluster).filter(|_| basis.restore.is_none()),
         probe,
         ends: observer.brokers.canary_ends(&address).await,
-        other_topic: other_topic.flatten(),
+        earlier_suffix: earlier_suffix.map(str::to_owned),
+        other_topic,
+        is_recovery_requested,
         volume: claim.and_then(|it| it.volume.clone()),
     }
 }
 
-/// Also returns the canary topic of another cluster, if the broker has one.
+/// Also returns another canary topic, if the broker has one. This cluster's newest takes precedence.
 async fn probe(basis: &Basis<'_>, recorded: &State) -> Option<(Probe, Option<String>)> {
     let Basis { observer, live, .. } = basis;
     // Clustered brokers report data loss through their membership.
@@ -55,8 +61,12 @@ async fn probe(basis: &Basis<'_>, recorded: &State) -> Option<(Probe, Option<Str
     let (mut topic, refusal) = target.find().await;
     let mut other_topic = None;
     if topic == Topic::Missing || topic == Topic::Found && !recorded.created {
-        match Box::pin(target.find_other()).await {
-            Ok(other) => other_topic = other.map(|it| sanitize(&it, &[])),
+        match Box::pin(target.find_others()).await {
+            Ok(others) => {
+                let is_own = |it: &&String| canary::suffix(it, live.key.uid).is_some();
+                let own = others.iter().filter(is_own).max();
+                other_topic = own.or(others.iter().min()).map(|it| sanitize(it, &[]));
+            }
             // A loss is reported even if it is unknown whose volume this is.
             Err(_) if recorded.created => other_topic.clone_from(&recorded.found_instead),
             // Once the canary is recorded, nothing would look for the other one again.
@@ -91,5 +101,5 @@ fn inheritable(observer: &Observer, cluster: &RivvenCluster) -> Option<String> {
         .claims
         .get(key.namespace, &names::claim(key.name, 0))?;
     has_label(&claim.metadata, names::CLUSTER_UID, &earlier)
-        .then(|| record.state.inherited_from.unwrap_or(earlier))
+        .then(|| record.state.probed_id(&earlier))
 }

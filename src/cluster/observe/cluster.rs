@@ -246,7 +246,7 @@ pub(crate) fn own_claims(
         })
 }
 
-/// `kubectl replace` drops the annotations, so the pods count too.
+/// The annotations can be lost together with their copy, so the pods count too.
 fn has_history(cluster: &RivvenCluster, first: Option<&Pod>) -> bool {
     let all = cluster.annotations();
     all.has(annotations::FORMED)

@@ -34,6 +34,8 @@ pub(crate) struct Source {
     pub from: RestoreFrom,
     /// The owner from which a person has allowed the backup to take the archive over.
     pub take_over: Option<String>,
+    /// The archive, at the requested time, has the records of another cluster.
+    pub is_of_other_cluster: bool,
 }
 
 /// Returns the state of the rebuild, and the backup to write if it can be used.
@@ -59,7 +61,6 @@ pub(crate) fn observe(
     let automatic = settings.and_then(api::Rebuild::automatic_delay);
     rebuild.mode = Some(automatic.map_or(Mode::OnRequest, Mode::Automatic));
     rebuild.requested = all.has(annotations::REBUILD);
-    rebuild.confirmed_loss = all.load(annotations::CONFIRM_LOSS).cloned();
     rebuild.is_blank = live.first_pod.as_deref().is_some_and(refuses_volume);
     rebuild.is_first_pod = live.is_first_pod;
     rebuild.is_restored = all.has(annotations::RESTORED);
@@ -94,7 +95,7 @@ pub(crate) fn observe(
                     rebuild.awaits_backup = true;
                     return Err(format!("RivvenBackup {name} has not succeeded yet"));
                 }
-                source(known, live, backup)
+                source(known, live, backup, now)
             }
         }
     });
@@ -233,6 +234,7 @@ fn source(
     known: Known<'_>,
     live: &LiveCluster<'_>,
     backup: &RivvenBackup,
+    now: DateTime<Utc>,
 ) -> Result<Source, String> {
     let name = backup.name_any();
     let until = live
@@ -270,5 +272,22 @@ fn source(
         .annotations()
         .load(annotations::TAKE_OVER_ARCHIVE)
         .cloned();
-    Ok(Source { from, take_over })
+    // The permission may be left from an earlier take-over, after which the archive was this cluster's own.
+    let is_foreign = take_over.is_some() && !has_own_archive(live.cluster, backup, now);
+    let created_at = live.cluster.creation_timestamp().as_ref().map(pod::time);
+    let until: Option<DateTime<Utc>> = until.and_then(|it| it.parse().ok());
+    Ok(Source {
+        from,
+        take_over,
+        is_of_other_cluster: is_foreign || (until.is_some() && until < created_at),
+    })
+}
+
+fn has_own_archive(cluster: &RivvenCluster, backup: &RivvenBackup, now: DateTime<Utc>) -> bool {
+    let owner = backup
+        .status
+        .as_ref()
+        .and_then(|it| it.archive_owner.as_ref());
+    owner.is_none_or(|it| it.cluster.is_none())
+        && LastBackup::of(backup, now).is_some_and(|it| !it.predates(cluster))
 }

@@ -6,10 +6,10 @@ use rivven_fsm::change::{Choice, Generation, Revision as _, Workload};
 use rivven_fsm::versions::{NEWEST, TESTED};
 
 use super::workload::BrokerPods;
+use crate::api::common::reference;
 use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::revision::Revision;
 use crate::shared::accepted_spec::was_refused_before_upgrade;
-use crate::shared::canary;
 
 pub(crate) fn resolve(pods: &BrokerPods<'_>, requested: &mut Revision) {
     let (spec, live, allowed) = (&requested.spec, pods.live, &pods.known.settings.allowed);
@@ -18,18 +18,20 @@ pub(crate) fn resolve(pods: &BrokerPods<'_>, requested: &mut Revision) {
         return;
     }
     let is_allowed = allowed.has_image(PUBLISHED_IMAGE, NEWEST);
-    let has_new_volume = !live.has_history
-        && live.own_set().is_none()
-        && !canary::recorded(live.cluster).created
-        && pods.reports.brokers.iter().all(|it| it.claim.is_none());
     let resolved = match &live.history.accepted {
         Some(accepted) => running(pods, accepted, requested).resolve(is_allowed),
-        None => latest::of_first_spec(has_new_volume, is_allowed),
+        None => latest::of_first_spec(has_other_workload(live), is_allowed),
     };
     if let Some((version, is_same_as_latest)) = resolved {
         version.clone_into(&mut requested.spec.version);
         requested.is_same_as_latest = is_same_as_latest;
     }
+}
+
+fn has_other_workload(live: &LiveCluster<'_>) -> bool {
+    let newest = Some(reference(PUBLISHED_IMAGE, NEWEST));
+    let mut pods = live.first_pod.iter().flat_map(|it| &it.spec);
+    live.own_set().is_some() || pods.any(|pod| pod.containers.iter().all(|it| it.image != newest))
 }
 
 /// Returns true if only the resolved version waits for its check. A requested restart must wait too, or it

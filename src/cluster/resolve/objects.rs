@@ -27,7 +27,7 @@ use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::observe::live::cached_object;
 use crate::cluster::revision::Revision;
-use crate::cluster::{history, render};
+use crate::cluster::{history, lost_records, render};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod::RESTARTED;
 use crate::k8s::pod_spec::Template;
@@ -113,6 +113,7 @@ pub(crate) fn render(
     let map = &mut objects.config_map;
     map.metadata
         .store_any(annotations::REPLACED, carry_over.as_ref());
+    lost_records::copy(live, &mut map.metadata);
     // The files of an untested version may have another layout.
     if revision.needs().check {
         let is_expected =

@@ -62,6 +62,8 @@ pub(crate) struct ClusterView {
     pub volume: Option<Box<PersistentVolumeClaim>>,
     /// What a completed rebuild could not restore.
     pub lost: Option<String>,
+    /// A rebuild would bring the records of another cluster.
+    pub rebuilds_from_other_cluster: bool,
     /// The token of the brokers' admin API.
     pub token: Option<Token>,
     /// The operator's broker login, to be stored with the token.
@@ -229,6 +231,7 @@ pub(crate) async fn observe(
         members,
         volume: restoring.volume,
         lost: restoring.lost,
+        rebuilds_from_other_cluster: backup.is_some_and(|it| it.is_of_other_cluster),
         token: compared.token,
         login: compared.login,
         has_new_defaults: live.has_new_defaults,

@@ -24,12 +24,11 @@ pub(super) async fn observe(
 ) -> Recovery {
     let (caches, cluster, key) = (&basis.observer.caches, basis.live.cluster, basis.live.key);
 
-    let canary = canary::observe(basis).await;
-
     let claim = basis.first_claim();
     let is_rebuild_requested = cluster.annotations().has(annotations::REBUILD);
     let record =
         recovery(cluster).filter(|it| !it.is_outdated(claim.is_some(), is_rebuild_requested));
+    let canary = canary::observe(basis, record.is_some()).await;
     let pod = basis.first_broker().and_then(|it| it.pod.as_ref());
     let runs = pod.is_some_and(Pod::is_up) && claim.is_some_and(|it| !it.deleting);
     let running_on = canary.volume.as_deref().filter(|_| runs);
@@ -47,11 +46,7 @@ pub(super) async fn observe(
         incomplete_restore: incomplete_restore(cluster),
         empty_restore: empty_restore(cluster),
         // New losses are reported before they are recorded, which a pause delays.
-        losses: [
-            canary.losses(meta, request.as_ref()),
-            losses::recorded(cluster),
-        ]
-        .concat(),
+        losses: [canary.losses(meta), losses::recorded(cluster)].concat(),
         jobs: observe_jobs(caches, &jobs, |_| false),
         request,
         can_abandon,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chrono::{DateTime, Utc};
 use kube::runtime::events::Reporter;
 use kube::{Api, Client};
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ pub struct Executor {
     pub(crate) client: Client,
     may_write: MayWrite,
     pub(super) reporter: Reporter,
+    pub(crate) clock: Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>,
     pub(crate) memory: Memory,
     pub(crate) read_cache: ReadCache,
     pub(super) correlator: Arc<Mutex<EventCorrelator>>,
@@ -42,6 +44,7 @@ impl Executor {
             client,
             may_write,
             reporter,
+            clock: Arc::new(Utc::now),
             memory: Memory::default(),
             read_cache: ReadCache::default(),
             correlator: Arc::default(),

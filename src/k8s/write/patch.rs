@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::error::{StepError, StepResult};
 use super::executor::Executor;
 use crate::annotations::ACCESS_REFRESHED_AT;
-use crate::annotations::{Annotation, Encoding, recorded};
+use crate::annotations::{Annotation, Encoding};
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::key::Namespaced;
 use crate::k8s::{remembered, written};
@@ -32,24 +32,37 @@ impl Executor {
         .await
     }
 
-    /// Patches metadata and updates `object`: later steps and reconciles need the new version.
+    /// Patches the metadata of a custom resource, with the index of its records. Updates `object`, because later
+    /// steps and reconciles need the new version.
     pub(crate) async fn write_metadata<K: Namespaced>(
         &self,
         object: &mut K,
-        metadata: Value,
+        mut metadata: Value,
     ) -> Result<(), StepError> {
+        let (kind, mut updated) = (K::kind(&()), object.meta().clone());
+        let changes = &mut metadata["annotations"];
+        *changes = remembered::update(&kind, &mut updated, changes, (self.clock)())
+            .unwrap_or_else(|| json!({}));
         let api = self.api::<K>(&object.namespace().unwrap_or_default());
         let patch = Patch::Merge(json!({ "metadata": metadata }));
         let written = api
             .patch_metadata(&object.name_any(), &PatchParams::default(), &patch)
-            .await?;
-        let before = std::mem::replace(object.meta_mut(), written.metadata);
-        // The response has no status from which to restore these, and the next status must keep them.
-        let mut before = before.annotations.unwrap_or_default();
-        for (key, value) in recorded(&K::kind(&())).filter_map(|key| before.remove_entry(key)) {
-            object.annotations_mut().entry(key).or_insert(value);
-        }
+            .await;
+        let mut written = found(written)?.metadata;
+        remembered::carry_over(&kind, &updated, &mut written);
+        *object.meta_mut() = written;
         Ok(())
+    }
+
+    /// Adds the finalizer and these annotations in one write.
+    pub(crate) async fn add_finalizer<K: Namespaced>(
+        &self,
+        object: &mut K,
+        annotations: Value,
+    ) -> Result<(), StepError> {
+        let mut metadata = finalizer_patch(object, true);
+        metadata["annotations"] = annotations;
+        self.write_metadata(object, metadata).await
     }
 
     /// Applies a merge patch. Preconditions go in its metadata.
@@ -115,24 +128,7 @@ impl Executor {
         present: bool,
     ) -> StepResult {
         self.ensure_leader()?;
-        let mut finalizers: Vec<String> = object
-            .finalizers()
-            .iter()
-            .filter(|name| *name != names::FINALIZER)
-            .cloned()
-            .collect();
-        if present {
-            finalizers.push(names::FINALIZER.to_owned());
-        }
-        // A merge patch replaces the whole list, so the resourceVersion protects concurrent writes.
-        let mut metadata =
-            json!({ "resourceVersion": object.resource_version(), "finalizers": finalizers });
-        let remembered = remembered::of(object.annotations());
-        if present && !remembered.is_empty() {
-            // They were removed with the finalizer. Once it is back, their copy is ignored.
-            metadata["annotations"] = json!(remembered);
-        }
-        let patch = json!({ "metadata": metadata });
+        let patch = json!({ "metadata": finalizer_patch(object, present) });
         let request = Request::new(K::url_path(&(), object.namespace().as_deref()))
             .patch(
                 &object.name_any(),
@@ -152,6 +148,14 @@ impl Executor {
     }
 }
 
+/// A merge patch replaces the whole list, so the `resourceVersion` protects concurrent writes.
+fn finalizer_patch(object: &impl ResourceExt, present: bool) -> Value {
+    let others = object.finalizers().iter().map(String::as_str);
+    let others = others.filter(|name| *name != names::FINALIZER);
+    let finalizers: Vec<_> = others.chain(present.then_some(names::FINALIZER)).collect();
+    json!({ "resourceVersion": object.resource_version(), "finalizers": finalizers })
+}
+
 pub(super) fn only_uid(uid: &str, propagation_policy: Option<PropagationPolicy>) -> DeleteParams {
     DeleteParams {
         preconditions: Some(Preconditions {
@@ -165,10 +169,14 @@ pub(super) fn only_uid(uid: &str, propagation_policy: Option<PropagationPolicy>)
 
 /// Maps 404 to a conflict: somebody else deleted the object, or the cache lags behind our deletion.
 pub(crate) fn conflict_if_gone<T>(result: kube::Result<T>) -> Result<(), StepError> {
+    found(result).map(drop)
+}
+
+fn found<T>(result: kube::Result<T>) -> Result<T, StepError> {
     match result {
         Err(kube::Error::Api(status)) if status.code == 404 => {
             Err(StepError::conflict(status.message))
         }
-        result => Ok(result.map(drop)?),
+        result => Ok(result?),
     }
 }

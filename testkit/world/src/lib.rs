@@ -309,6 +309,12 @@ impl<B: Served> World<B> {
                     state.as_object_mut().map(|it| it.remove("end"));
                     *canary = state;
                 }
+                // The index has the time of each record.
+                if let Some(Value::Object(all)) = object.pointer_mut(records)
+                    && key.starts_with("rivven")
+                {
+                    all.remove(INDEX);
+                }
             }
             // The status depends on whether a broker is ready at this exact moment.
             if key.starts_with("poddisruptionbudgets") {

@@ -10,6 +10,8 @@ pub const BACKUPS: &str = "rivvenbackups.rivven.io";
 pub const CLAIMS: &str = "persistentvolumeclaims";
 pub const CLUSTERS: &str = "rivvenclusters.rivven.io";
 pub const EVENTS: &str = "events.events.k8s.io";
+/// The annotation with the index of a custom resource's records.
+pub const INDEX: &str = "rivven.io/annotations";
 pub const SETS: &str = "statefulsets.apps";
 pub const TOPICS: &str = "rivventopics.rivven.io";
 
@@ -54,6 +56,36 @@ impl<B: Served> World<B> {
             let annotations = annotations.as_object_mut().unwrap();
             annotations.retain(|_, value| !value.is_null());
         });
+    }
+
+    /// Sets one of the operator's records as an earlier release would have, which wrote no index.
+    pub fn record(&self, resource: &str, name: &str, key: &str, value: &str) {
+        self.edit(resource, name, |object| {
+            object["metadata"]["annotations"][key] = json!(value);
+            if let Some(Value::Object(copy)) = object.pointer_mut("/status/remembered") {
+                copy.retain(|it, _| it != INDEX && it != key);
+            }
+        });
+    }
+
+    /// Confirms the loss that an object reports with this reason.
+    #[track_caller]
+    pub fn confirm(&self, resource: &str, name: &str, reason: &str) {
+        let status = self.status(resource, name);
+        let Some(loss) = items(&status["confirmations"]).find(|it| it["reason"] == reason) else {
+            panic!("{reason} is not among the confirmations of {status:#}");
+        };
+        self.confirm_id(resource, name, &text(&loss["id"]));
+    }
+
+    /// Confirms the first id that `report` has, and keeps the earlier confirmations.
+    #[track_caller]
+    pub fn confirm_id(&self, resource: &str, name: &str, report: &str) {
+        const KEY: &str = "rivven.io/confirm-loss";
+        let id = &report[report.find("loss-").unwrap()..][.."loss-".len() + 12];
+        let earlier = self.get(resource, name)["metadata"]["annotations"][KEY].take();
+        let all: Vec<_> = earlier.as_str().into_iter().chain([id]).collect();
+        self.annotate(resource, name, KEY, Some(&all.join(",")));
     }
 
     pub fn delete(&self, resource: &str, name: &str) {

@@ -56,7 +56,8 @@ async fn its_logins_and_records_stay_until_a_person_ends_that_and_all_others_go_
         assert_phase(&status(&world), "Ready", "NamespaceUnwatched");
 
         if allowed == "*" {
-            world.annotate(CLUSTERS, "x", "rivven.io/used-by", None);
+            assert_eq!(status(&world)["confirmations"], json!([]));
+            world.confirm_id(CLUSTERS, "x", &status(&world).to_string());
         } else {
             change(&world, &json!({ "allowedNamespaces": ["unused"] }));
         }

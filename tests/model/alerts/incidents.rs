@@ -147,7 +147,7 @@ pub const INCIDENTS: &[Incident] = &[
         },
         repair: |it, minute| {
             if minute == 0 {
-                it.world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+                it.world.confirm(CLUSTERS, "x", "RecordsGone");
             }
         },
         ..USUAL

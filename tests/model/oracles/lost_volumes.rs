@@ -14,8 +14,8 @@ use crate::level::cases;
 use crate::one_broker::lose_volume;
 use crate::support::broker::Disk;
 use crate::support::{
-    CLUSTERS, World, assert_message, assert_phase, change, cluster, condition, items, pods, status,
-    text,
+    CLUSTERS, TOPICS, World, assert_message, assert_phase, change, cluster, condition, items, pods,
+    status, text, topic_of_x,
 };
 
 const POD: &str = "rivven-x-0";
@@ -32,6 +32,14 @@ pub struct Site {
 
 impl Site {
     pub async fn new() -> Self {
+        let mut site = Self::without_cluster();
+        site.world.apply(cluster(&json!({ "replicas": 1 })));
+        site.until_serving("AsWanted").await;
+        site.pass(5).await;
+        site
+    }
+
+    pub fn without_cluster() -> Self {
         let world: World = World::started();
         let refuses_volume = Arc::new(AtomicBool::new(false));
         let refuses = Arc::clone(&refuses_volume);
@@ -43,15 +51,15 @@ impl Site {
             (is_guarded && is_starting && refuses.load(Ordering::Relaxed))
                 .then_some(Behaviour::InitExits(BLANK))
         });
-        world.apply(cluster(&json!({ "replicas": 1 })));
-        let mut site = Self {
+        Self {
             world,
             offsets: BTreeSet::new(),
             refuses_volume,
-        };
-        site.until_serving("AsWanted").await;
-        site.pass(5).await;
-        site
+        }
+    }
+
+    pub fn has_served(&self) -> bool {
+        !self.offsets.is_empty()
     }
 
     /// The producer publishes a record each second.
@@ -104,7 +112,7 @@ impl Site {
         assert_phase(&status(&self.world), "Degraded", "VolumeLost");
     }
 
-    async fn start_empty(&mut self) {
+    pub async fn start_empty(&mut self) {
         let offered = status(&self.world)["confirmations"][0].take();
         let (key, id) = (text(&offered["annotation"]), text(&offered["id"]));
         assert_message(&status(&self.world), &format!("{key}={id}"));
@@ -125,7 +133,7 @@ impl Site {
     }
 
     /// The node restarts with another disk under the same claim. Returns what the volume had.
-    fn reboot_with(&self, disk: Disk) -> Disk {
+    pub fn reboot_with(&self, disk: Disk) -> Disk {
         // No record is acknowledged between these two.
         self.world.delete("pods", POD);
         self.world.fleet.swap_disk(disk)
@@ -178,8 +186,7 @@ async fn play(row: Row, crash_after_write: Option<u64>) -> u64 {
             site.until_serving("RecordsLost").await;
             let lost = condition(&status(&site.world), "RecordsLost");
             assert_message(&lost, "older state of its volume");
-            site.world
-                .annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+            site.world.confirm(CLUSTERS, "x", "RecordsLost");
             site.until_serving("AsWanted").await;
         }
     }
@@ -209,6 +216,53 @@ async fn a_confirmation_counts_for_one_loss_only() {
         site.until_held().await;
         site.start_empty().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn topics_are_created_again_after_an_empty_start_and_the_old_disk_is_noticed() {
+    let mut site = Site::new().await;
+    // No resync may hide a missing trigger.
+    site.world.resync = std::time::Duration::from_mins(5);
+    site.world.restart();
+    site.world.apply(topic_of_x("events", &json!({})));
+    site.pass(20).await;
+    let real_disk = site.swap_disk(Disk::default()).await;
+    site.until_held().await;
+    site.start_empty().await;
+    assert_phase(&site.world.status(TOPICS, "events"), "Ready", "AsWanted");
+    assert!(site.world.fleet.topics().contains_key("events"));
+
+    site.swap_disk(real_disk).await;
+    site.offsets.clear();
+    site.until("RecordsGone", |it| it["reason"] == "RecordsGone")
+        .await;
+}
+
+/// After an empty start, release 0.2.0 has left such a plan.
+#[tokio::test(start_paused = true)]
+async fn a_status_that_is_too_large_to_cache_is_repaired() {
+    let mut site = Site::new().await;
+    let plan = vec![json!({ "step": "RestartPod", "on": "0" }); 5000];
+    site.world
+        .edit(CLUSTERS, "x", |it| it["status"]["plan"] = json!(plan));
+    site.world.apply(topic_of_x("events", &json!({})));
+    site.pass(20).await;
+    assert!(status(&site.world)["plan"].is_null());
+    assert_phase(&site.world.status(TOPICS, "events"), "Ready", "AsWanted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_id_of_a_lost_volume_that_an_earlier_release_has_offered_stays_valid() {
+    let mut site = Site::new().await;
+    lose_volume(&site.world, 0);
+    site.until_held().await;
+    let state = text(&status(&site.world)["remembered"]["rivven.io/rebuild-state"]);
+    let since = text(&state.parse::<Value>().unwrap()["since"]).replace(['-', ':'], "");
+    let id = format!("{since:.15}Z");
+    site.world
+        .annotate(CLUSTERS, "x", "rivven.io/confirm-loss", Some(&id));
+    site.offsets.clear();
+    site.until_serving("AsWanted").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -137,6 +137,13 @@ async fn after(history: &[Event], is_continuous: bool) -> Installation {
     it
 }
 
+/// Returns the state after a history, for other oracles.
+pub async fn after_random_events(seed: u64) -> World {
+    let mut random = fastrand::Rng::with_seed(seed);
+    let history = [(); 3].map(|()| DRAWN[random.usize(..DRAWN.len())]);
+    after(&history, random.bool()).await.world
+}
+
 #[tokio::test(start_paused = true)]
 async fn after_any_history_the_cluster_has_warned_or_its_rebuild_only_needs_its_start() {
     let mut random = fastrand::Rng::with_seed(seed(1));
@@ -173,6 +180,34 @@ async fn a_backup_whose_edit_is_refused_holds_no_rebuild() {
     let it = after(&[Event::BackupEditRefused], true).await;
     it.lose_and_rebuild().await;
     assert!(it.warns(), "{}", it.statuses());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_rebuild_from_the_archive_of_another_cluster_ends_the_defaults_of_retention() {
+    for is_recreated in [false, true] {
+        let it = after(&[], false).await;
+        if is_recreated {
+            let objects = [(CLUSTERS, "x"), (TOPICS, "orders")];
+            let manifests = objects.map(|(resource, name)| it.world.get(resource, name));
+            for (resource, name) in objects.into_iter().rev().chain([(CLAIMS, CLAIM)]) {
+                it.world.delete(resource, name);
+                it.until("deleted", || it.world.find(resource, name).is_none())
+                    .await;
+            }
+            it.world.fleet.wipe();
+            for mut manifest in manifests {
+                manifest["metadata"] = json!({ "name": manifest["metadata"]["name"] });
+                manifest.as_object_mut().unwrap().remove("status");
+                it.world.apply(manifest);
+            }
+            it.settle().await;
+        }
+        it.lose_and_rebuild().await;
+        let marks = it.world.get(CLUSTERS, "x")["metadata"]["annotations"].take();
+        assert_eq!(marks["rivven.io/earlier-records"] == "true", is_recreated);
+        let retention = &it.world.status(TOPICS, "orders")["config"]["retention.ms"];
+        assert_eq!(retention == "-1", is_recreated);
+    }
 }
 
 /// Rebuilds a recreated cluster, which must take its archive over. Returns the first operator's number of writes.

@@ -221,7 +221,7 @@ impl Installation {
             status(world)["reason"] == "RecordsLost"
         })
         .await;
-        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        world.confirm(CLUSTERS, "x", "RecordsLost");
         self.settle().await;
         assert_ne!(world.uid(CLAIMS, CLAIM), lost);
         assert_eq!(self.gibibytes(), size, "the size of the new volume");

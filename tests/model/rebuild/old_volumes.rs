@@ -90,11 +90,14 @@ async fn a_volume_that_outlived_its_namespace_is_named_and_keeps_its_records() {
         changed(&world, json!({ "stopped": true })).await;
         let present = condition(&status(&world), "RecordsPresent");
         changed(&world, json!({ "stopped": false })).await;
-        world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+        world.confirm(CLUSTERS, "x", "RecordsGone");
         assert_all_records_stay(&world).await;
 
         assert!(said.contains(&earlier) && !said.contains("gone"), "{said}");
-        assert!(said.ends_with("rivven.io/canary-"), "{said}");
+        assert!(
+            said.contains("--overwrite rivven.io/confirm-loss=loss-"),
+            "{said}"
+        );
         assert_condition(&present, "False", "RecordsGone");
         assert_message(&present, &earlier);
     }
@@ -108,7 +111,49 @@ async fn a_volume_that_returns_after_its_loss_was_confirmed_keeps_its_records() 
     use_interim_volume(&world).await;
     bring_back(&world, &old, true).await;
     // The records of the interim volume are missing now.
-    reports(&world, "RecordsLost").await;
-    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+    reports(&world, "RecordsGone").await;
+    assert_message(&status(&world), "an earlier volume of this cluster");
+    world.confirm(CLUSTERS, "x", "RecordsGone");
     assert_all_records_stay(&world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_of_the_volume_from_before_an_empty_start_reports_no_loss() {
+    let (world, old) = with_records().await;
+    lose_volume(&world, 0);
+    super::confirm_empty_start(&world).await;
+    use_interim_volume(&world).await;
+    let record = json!({
+        "cluster": world.uid(CLUSTERS, "x"), "request": { "volume": "old" }, "switched": true,
+    });
+    world.annotate(
+        CLUSTERS,
+        "x",
+        "rivven.io/recovery",
+        Some(&record.to_string()),
+    );
+    bring_back(&world, &old, true).await;
+    world.pass(30).await;
+    world.annotate(CLUSTERS, "x", "rivven.io/recovery", Some(""));
+    assert_all_records_stay(&world).await;
+    assert_eq!(
+        world.warnings("RecordsGone") + world.warnings("RecordsLost"),
+        0
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adoption_inherits_the_canary_of_an_empty_start() {
+    let world = running().await;
+    lose_volume(&world, 0);
+    super::confirm_empty_start(&world).await;
+    let mut restored = released();
+    restored["metadata"]["annotations"] =
+        world.get(CLUSTERS, "x")["metadata"]["annotations"].take();
+    restored["metadata"]["annotations"]["rivven.io/adopt-volumes"] = json!("true");
+    world.delete(CLUSTERS, "x");
+    world.settle().await.unwrap();
+    world.apply(restored);
+    reports(&world, "AsWanted").await;
+    assert_eq!(world.warnings("RecordsGone"), 0);
 }

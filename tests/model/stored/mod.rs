@@ -3,10 +3,10 @@
 //! Each file in `tests/data/objects` begins with the commit whose operator wrote it, on that commit's model of
 //! Kubernetes. Never write one again. Its keys and passwords were made for it, and protect nothing.
 
-mod fixture;
+pub mod fixture;
 mod new_defaults;
 mod placeholders;
-mod upgrade;
+pub mod upgrade;
 
 use std::time::Duration;
 
@@ -155,8 +155,8 @@ async fn objects_of_every_kind_keep_their_warnings_and_no_job_runs_again() {
     // The proxy still reports the loss, which must not return once it is confirmed.
     let losses = json!({ "losses": ["offsets 5..9 of topic orders"], "lossIds": ["orders-5"] });
     world.fleet.report("proxy", losses);
-    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
-    world.annotate(CONNECTS, "p", "rivven.io/undelivered", None);
+    world.confirm(CLUSTERS, "x", "RecordsLost");
+    world.confirm(CONNECTS, "p", "UndeliveredRecordsDeleted");
     upgrade.settle().await;
     let [of_proxy, of_sink, _] = unconfirmed(world);
     assert!(
@@ -168,6 +168,19 @@ async fn objects_of_every_kind_keep_their_warnings_and_no_job_runs_again() {
             .iter()
             .all(|job| world.find("jobs.batch", job).is_none())
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_that_the_earlier_operator_never_saw_confirms_nothing() {
+    let upgrade = Upgrade::with("f5a8e16f-every-kind", |world| {
+        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        world.annotate(CONNECTS, "p", "rivven.io/undelivered", None);
+        world.start(|_| {});
+    })
+    .await;
+    let [of_proxy, of_sink, _] = unconfirmed(&upgrade.world);
+    assert_message(&of_proxy, "rivven.io/confirm-loss=loss-");
+    assert_message(&of_sink, "rivven.io/confirm-loss=loss-");
 }
 
 #[tokio::test(start_paused = true)]

@@ -80,9 +80,7 @@ async fn a_running_rebuild_is_finished_and_the_records_of_a_restored_cluster_do_
     assert!(!was_deleted(&world, since, CLAIM));
 
     // No record would expire before the rebuild is confirmed.
-    for unconfirmed in ["rivven.io/records-lost", "rivven.io/restored"] {
-        world.annotate(CLUSTERS, "x", unconfirmed, None);
-    }
+    world.confirm(CLUSTERS, "x", "RecordsLost");
     world.fleet.publish("orders", 0, 50, None);
     let_records_expire(&world, 30).await;
     assert_eq!(world.fleet.stored("orders", 0), 50);

@@ -222,10 +222,10 @@ async fn a_lost_ca_is_reported_until_its_replacement_is_confirmed() {
     assert_eq!(status(&world)["phase"], "Ready");
     assert_eq!(
         status(&world)["confirmations"][0]["annotation"],
-        "rivven.io/ca"
+        "rivven.io/confirm-loss"
     );
 
-    world.annotate(CLUSTERS, "x", "rivven.io/ca", None);
+    world.confirm(CLUSTERS, "x", "CaLost");
     renewed(&world, before).await;
     as_wanted(&world).await;
     assert_eq!((refusal(&world, HOST), pods(&world)), (None, pod));
@@ -239,7 +239,7 @@ async fn an_exported_cluster_says_once_that_its_ca_is_missing_and_what_to_do() {
     let status = status(&world);
     for report in [condition(&status, "Stalled"), validity(&world), status] {
         let message = text(&report["message"]);
-        for part in ["no longer in Secret", "remove the annotation"] {
+        for part in ["no longer in Secret", "kubectl rivven confirm"] {
             assert_eq!(message.matches(part).count(), 1, "{message}");
         }
     }

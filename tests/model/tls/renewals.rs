@@ -82,7 +82,7 @@ async fn a_ca_that_is_replaced_without_an_overlap_is_reported_until_that_is_ackn
     }
     replace(&third, &third.pem()).await;
     assert_phase(&status(&world), "Ready", "CaReplaced");
-    world.annotate(CLUSTERS, "x", "rivven.io/ca-replaced", None);
+    world.confirm(CLUSTERS, "x", "CaReplaced");
     as_wanted(&world).await;
 
     world.secret("clients", &[("ca.crt", &first.pem())]);
@@ -132,7 +132,7 @@ async fn a_replaced_ca_is_still_reported_after_recording_it_has_failed() {
     world.restart();
     world.settle().await.unwrap();
     assert_phase(&status(&world), "Ready", "CaReplaced");
-    world.annotate(CLUSTERS, "x", "rivven.io/ca-replaced", None);
+    world.confirm(CLUSTERS, "x", "CaReplaced");
     as_wanted(&world).await;
 }
 

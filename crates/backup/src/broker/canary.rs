@@ -28,13 +28,18 @@ pub(crate) async fn read(broker: &mut Broker, live: &Live) -> Result<Option<Cana
 }
 
 /// Whether the volume is older than it was when these canaries were read. A missing canary shows nothing,
-/// because a client may have deleted it.
+/// because a client may have deleted it, unless the canary of an earlier volume has taken its place.
 pub(crate) async fn has_gone_back(
     broker: &mut Broker,
     live: &Live,
     noted: &Canaries,
 ) -> Result<bool> {
     for (topic, noted_end) in &noted.ends {
+        let has_returned =
+            |it: &String| canary::precedes(it, topic) && !noted.ends.contains_key(it);
+        if live.names.iter().any(has_returned) {
+            return Ok(true);
+        }
         if live.names.contains(topic)
             && let Some(end) = end_at(broker, topic, noted.time).await?
             && end < *noted_end

@@ -9,6 +9,9 @@ use crate::broker::Released;
 use crate::cli::{Site, choices, publish, shop, until_now};
 use crate::made::files;
 
+/// The id of the canary after an empty start or a rebuild.
+const RENAMED: &str = "uid-1_20300101T000000Z";
+
 /// Writes as the operator does, and waits until these records are in the past.
 async fn write_canary(broker: &Released, count: u64) {
     publish(broker, &canary::topic("uid-1"), count).await;
@@ -79,6 +82,19 @@ async fn a_topic_that_a_snapshot_lacks_is_a_loss() {
 }
 
 #[tokio::test]
+async fn a_topic_that_the_returned_disk_of_an_earlier_canary_lacks_is_a_loss() {
+    let (site, (broker, old_disk)) = (Site::new(), shop_with_snapshot().await);
+    delete_topic(&broker, &canary::topic("uid-1")).await;
+    broker.create_topic(&canary::topic(RENAMED), 1).await;
+    publish(&broker, &canary::topic(RENAMED), 1).await;
+    add_topic(&broker).await;
+    assert_eq!(save(&site, &broker, false).await, None);
+
+    let broker = Released::start_at(old_disk, broker.lose()).await;
+    assert!(save(&site, &broker, false).await.is_some());
+}
+
+#[tokio::test]
 async fn the_backup_of_other_topics_does_not_hide_that_loss() {
     let (site, (broker, snapshot)) = (Site::new(), shop_with_snapshot().await);
     add_topic(&broker).await;
@@ -114,7 +130,7 @@ async fn a_deleted_topic_is_no_loss_after_a_rebuild_or_a_snapshot_that_has_all_r
         site.create(&broker, "").await;
         let broker = if is_rebuilt {
             let (broker, _) = site.rebuild(broker, "").await;
-            broker.create_topic(&canary::topic("uid-1"), 1).await;
+            broker.create_topic(&canary::topic(RENAMED), 1).await;
             broker
         } else {
             let broker = Released::start_at(snapshot, broker.lose()).await;

@@ -13,7 +13,7 @@ use rivven_fsm::shell;
 use rivven_operator::api::resource;
 use serde_json::{Value, json};
 
-use self::pending::Pending;
+use self::pending::{Listed, Pending};
 use crate::commands::in_namespace;
 use crate::name;
 use crate::server::{Error, Server, Target, name_of};
@@ -97,8 +97,10 @@ async fn list(server: &Server, args: &ConfirmArgs) -> Result<ExitCode, Error> {
             },
         };
         for stored in &objects {
-            let all = pending::of(kind, stored);
-            entries.extend(all.iter().map(|pending| entry(stored, pending)));
+            let Listed { pending, unknown } = pending::of(kind, stored);
+            entries.extend(pending.iter().map(|it| entry(stored, it)));
+            let describe = |it: &String| wrapped("", &unknown_entry(kind, stored, it), width());
+            entries.extend(unknown.iter().map(describe));
             entries.extend(unlisted(kind, stored));
         }
     }
@@ -134,6 +136,16 @@ fn entry(stored: &Value, pending: &Pending) -> String {
         wrapped("  Effect:  ", rule.effect, width()),
     ]
     .concat()
+}
+
+fn unknown_entry(kind: Kind, stored: &Value, reason: &str) -> String {
+    let name = name_of(stored).to_owned();
+    let namespace = plain(stored["metadata"]["namespace"].as_str().unwrap_or_default());
+    format!(
+        "{} in {namespace} reports {}, which this plugin cannot confirm. Use the plugin of the operator's version: kubectl rivven version",
+        Object { kind, name },
+        plain(reason)
+    )
 }
 
 /// Reports a status that lacks the list of confirmations, which is not the same as an empty list. Only a
@@ -189,7 +201,11 @@ async fn confirm(
 
 fn select(object: &Object, stored: &Value, reason: &str) -> Result<Pending, Error> {
     let mut problem = format!("{object} has no {reason} to confirm");
-    for pending in pending::of(object.kind, stored) {
+    let Listed { pending, unknown } = pending::of(object.kind, stored);
+    if let Some(reason) = unknown.iter().find(|it| it.eq_ignore_ascii_case(reason)) {
+        return Err(Error::Usage(unknown_entry(object.kind, stored, reason)));
+    }
+    for pending in pending {
         let mut reasons = pending.rule.reasons.iter();
         if reasons.any(|it| it.as_str().eq_ignore_ascii_case(reason)) {
             return Ok(pending);

@@ -9,20 +9,16 @@ use serde_json::Value;
 /// How an annotation confirms a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Method {
-    /// The annotation is the record of the loss, and is deleted.
-    Delete,
-    /// A healthy cluster has the annotation too. It is deleted only while the status reports the loss.
-    Reset,
     /// The annotation gets the id that the status names.
     Set,
-    /// The id joins the earlier ones, which a backup may not have written to its archive yet.
+    /// The id joins the earlier ones, on which the operator may not have acted yet.
     Append,
 }
 
 /// One kind of confirmation. The plugin writes no other annotation, whatever a status names.
 pub struct Rule {
     pub kind: Kind,
-    /// The reasons that it ends. The first is its name if the status has none of them.
+    /// The reasons that it ends.
     pub reasons: &'static [Reason],
     pub annotation: &'static str,
     method: Method,
@@ -47,32 +43,32 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::RecordsGone],
-        annotation: Confirmation::CANARY,
-        method: Method::Reset,
-        before: "If the report names another cluster's volume, check that it has your newest records. If the broker started empty, recover its records as the report says, and do not confirm: docs/repair/recover.md",
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
+        before: "If the report names another volume, check that it has your newest records. If the broker started empty, recover its records as the report says, and do not confirm: docs/repair/recover.md",
         effect: "The records on the volume stay until they expire. The operator creates the missing topics again, empty, and backups are pruned again.",
     },
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::VolumeLost],
         annotation: Confirmation::LOSS,
-        method: Method::Set,
+        method: Method::Append,
         before: "If the old volume or a backup has the records, recover them as the report says, and do not confirm: docs/repair/recover.md",
         effect: "An empty broker starts, and its offsets begin at 0 again. Consumers that keep their own offsets skip its first records.",
     },
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::MembershipLost],
-        annotation: Confirmation::FORMED,
-        method: Method::Reset,
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
         before: "If the old volumes still exist, bind them again and do not confirm.",
         effect: "The brokers form a new, empty cluster.",
     },
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::RecordsLost],
-        annotation: Confirmation::RECORDS_LOST,
-        method: Method::Delete,
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
         before: "Publish the missing records again if you can.",
         effect: "Records and restore points expire again.",
     },
@@ -83,8 +79,8 @@ const RULES: &[Rule] = &[
             Reason::NothingRestored,
             Reason::RestoreIncomplete,
         ],
-        annotation: Confirmation::RESTORED,
-        method: Method::Delete,
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
         before: "Check the restored records, and raise the retention of the topics whose old records you need.",
         effect: "Retention applies again, and deletes the restored records that have expired.",
     },
@@ -107,16 +103,16 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::CaLost],
-        annotation: Confirmation::CA,
-        method: Method::Reset,
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
         before: "If you have a copy of the CA's Secret, restore it and do not confirm: docs/run/tls.md#a-secret-is-lost",
         effect: "The operator creates a new CA and certificate. Clients cannot connect until they have that CA.",
     },
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::CaReplaced],
-        annotation: Confirmation::CA_REPLACED,
-        method: Method::Delete,
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
         before: "Give all clients the new CA, or a certificate of it.",
         effect: "This replacement is no longer reported.",
     },
@@ -139,8 +135,8 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Connect,
         reasons: &[Reason::UndeliveredRecordsDeleted],
-        annotation: Confirmation::UNDELIVERED,
-        method: Method::Delete,
+        annotation: Confirmation::LOSS,
+        method: Method::Append,
         before: "Fix the sink, and deliver the records from a backup if you can: docs/on-call.md#a-sink-loses-records",
         effect: "These records are no longer reported.",
     },
@@ -170,82 +166,66 @@ pub struct Pending {
     pub reason: Reason,
     /// The operator's account of it. Not escaped.
     pub message: String,
-    /// The value of the annotation that confirms it. `None` deletes the annotation.
-    pub value: Option<String>,
+    /// The value of the annotation that confirms it.
+    pub value: String,
     /// Changes when more is lost.
     pub id: String,
 }
 
-/// What a status says about one confirmation.
-struct Report<'a> {
-    reason: Reason,
-    message: String,
-    /// The id that the annotation must name.
-    id: Option<&'a str>,
+/// The entries of an object's `status.confirmations`.
+#[derive(Default)]
+pub struct Listed {
+    pub pending: Vec<Pending>,
+    /// The reasons of the entries that this plugin cannot confirm. Not escaped.
+    pub unknown: Vec<String>,
 }
 
 /// Returns all that waits on an object.
-pub fn of(kind: Kind, object: &Value) -> Vec<Pending> {
-    let rules = RULES.iter().filter(|rule| rule.kind == kind);
-    rules.filter_map(|rule| rule.pending(object)).collect()
+pub fn of(kind: Kind, object: &Value) -> Listed {
+    let mut listed = Listed::default();
+    let entries = object["status"]["confirmations"].as_array();
+    for entry in entries.into_iter().flatten() {
+        let text = |field: &str| entry[field].as_str().unwrap_or_default();
+        let known = rule(kind, text("annotation"), text("reason"));
+        let Some((rule, reason)) = known.filter(|_| !text("id").is_empty()) else {
+            listed.unknown.push(text("reason").to_owned());
+            continue;
+        };
+        let current = object["metadata"]["annotations"][rule.annotation].as_str();
+        let Some(value) = rule.value(current, text("id")) else {
+            continue;
+        };
+        let mut hasher = DefaultHasher::new();
+        (object["metadata"]["uid"].as_str(), text("id")).hash(&mut hasher);
+        listed.pending.push(Pending {
+            rule,
+            reason,
+            message: text("message").to_owned(),
+            value,
+            id: format!("{:08x}", hasher.finish() >> 32),
+        });
+    }
+    listed
+}
+
+fn rule(kind: Kind, annotation: &str, reason: &str) -> Option<(&'static Rule, Reason)> {
+    let reason = Reason::from_code(reason)?;
+    let mut rules = RULES.iter();
+    let fits =
+        |it: &&Rule| it.kind == kind && it.annotation == annotation && it.reasons.contains(&reason);
+    Some((rules.find(fits)?, reason))
 }
 
 impl Rule {
-    fn pending(&'static self, object: &Value) -> Option<Pending> {
-        let current = object["metadata"]["annotations"][self.annotation].as_str();
-        let report = match self.report(&object["status"]) {
-            Some(report) => report,
-            None if self.method == Method::Delete => Report {
-                reason: *self.reasons.first()?,
-                message: format!("the operator has recorded {}={}", self.annotation, current?),
-                id: None,
-            },
-            None => return None,
-        };
-        let (subject, value) = match self.method {
-            Method::Delete | Method::Reset => (current?, None),
-            Method::Set | Method::Append => {
-                let named = report.id?;
-                (named, Some(self.value(current, named)?))
-            }
-        };
-        let mut hasher = DefaultHasher::new();
-        (object["metadata"]["uid"].as_str(), subject).hash(&mut hasher);
-        Some(Pending {
-            rule: self,
-            reason: report.reason,
-            id: format!("{:08x}", hasher.finish() >> 32),
-            message: report.message,
-            value,
-        })
-    }
-
-    fn report<'a>(&self, status: &'a Value) -> Option<Report<'a>> {
-        let (entry, reason) = status["confirmations"]
-            .as_array()?
-            .iter()
-            .filter(|it| it["annotation"] == self.annotation)
-            .find_map(|it| Some((it, self.reason_of(it)?)))?;
-        Some(Report {
-            reason,
-            message: entry["message"].as_str()?.to_owned(),
-            id: entry["id"].as_str(),
-        })
-    }
-
-    fn reason_of(&self, entry: &Value) -> Option<Reason> {
-        Reason::from_code(entry["reason"].as_str()?).filter(|it| self.reasons.contains(it))
-    }
-
     /// `None` if the annotation confirms `named` already, and only the status is behind.
     fn value(&self, current: Option<&str>, named: &str) -> Option<String> {
-        let Some(current) = current else {
+        let Some(current) = current.filter(|it| !it.is_empty()) else {
             return Some(named.to_owned());
         };
         let is_confirmed = |id| current.split(',').any(|it| it.trim() == id);
         (!named.split(',').all(is_confirmed)).then(|| match self.method {
             Method::Append => format!("{current},{named}"),
-            _ => named.to_owned(),
+            Method::Set => named.to_owned(),
         })
     }
 }

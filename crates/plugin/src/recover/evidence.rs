@@ -3,14 +3,14 @@
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::recovery::{Evidence, KnownArchive, KnownVolume, Ownership};
-use rivven_fsm::status::{Confirmation, Reason};
+use rivven_fsm::status::Reason;
 use rivven_operator::api::backup::{ArchiveOwner, Loss, RivvenBackupStatus};
 use rivven_operator::cluster::losses::names_volume;
 use rivven_operator::{evidence, names};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::annotations::{annotation, canary, rebuilt_at, volume_lost_at};
+use crate::annotations::{RECORDS_LOST, annotation, canary, rebuilt_at, volume_lost_at};
 use crate::server::name_of;
 
 pub fn time(value: &Value) -> Option<DateTime<Utc>> {
@@ -105,7 +105,7 @@ pub fn volume_named(cluster: &Value, name: &str) -> KnownVolume {
     let mut volume = KnownVolume::default();
     name.clone_into(&mut volume.name);
     volume.is_last = canary(cluster).volume.as_deref() == Some(name);
-    let losses = annotation(cluster, Confirmation::RECORDS_LOST).unwrap_or_default();
+    let losses = annotation(cluster, RECORDS_LOST).unwrap_or_default();
     volume.has_unsaved_records = names_volume(losses, name);
     volume
 }
@@ -129,6 +129,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::annotations::{CANARY, RESTORED};
 
     const BEFORE: &str = "2020-01-01T01:00:00Z";
     const CREATED: &str = "2020-01-01T02:00:00Z";
@@ -164,9 +165,9 @@ mod tests {
             (none.clone(), &Value::Null, true),
             (json!({ names::ADOPT_VOLUMES: "true" }), &new, true),
             (none, &claim(BEFORE), false),
-            (json!({ Confirmation::RESTORED: "present" }), &new, false),
-            (state(Confirmation::CANARY, "acceptedAt"), &new, false),
-            (state(Confirmation::CANARY, "foundInstead"), &new, false),
+            (json!({ RESTORED: "present" }), &new, false),
+            (state(CANARY, "acceptedAt"), &new, false),
+            (state(CANARY, "foundInstead"), &new, false),
             (state("rivven.io/rebuild-state", "rebuiltAt"), &new, false),
         ] {
             let evidence = of_cluster(&cluster(&annotations), claim, &[backup_of("default/x")]);
@@ -225,7 +226,7 @@ mod tests {
         ] {
             let stored = RivvenCluster::deserialize(&object).unwrap();
             let value = losses::with(&stored, &[loss.to_owned()]);
-            object = cluster(&json!({ Confirmation::RECORDS_LOST: value }));
+            object = cluster(&json!({ RECORDS_LOST: value }));
         }
         let names = ["pv-1", "pv-20", "pv-3", "pv-2", "pv-10"];
         let are_named = names.map(|it| volume_named(&object, it).has_unsaved_records);

@@ -5,13 +5,12 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::Resource;
 use rivven_fsm::recovery::{Object, Record, Step};
-use rivven_fsm::status::Confirmation;
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
 use super::observe::{View, text};
-use crate::annotations::{REBUILD, RECOVERY, TAKE_OVER, annotation};
+use crate::annotations::{ERASED, REBUILD, RECOVERY, RESTORED, TAKE_OVER, annotation};
 use crate::server::{MANAGER, Server, name_of};
 
 const LOSSES_SEEN: &str = "rivven.io/losses-seen";
@@ -59,11 +58,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Deletes the record, which ends the recovery. Returns false if the cluster has changed, because it may have the
+    /// Erases the record, which ends the recovery. Returns false if the cluster has changed, because it may have the
     /// record of another request by now.
     pub async fn finish(&self) -> Result<bool, kube::Error> {
         let mut patch = json!({ "metadata": version(&self.view.cluster) });
-        patch["metadata"]["annotations"] = json!({ RECOVERY: null });
+        patch["metadata"]["annotations"] = json!({ RECOVERY: ERASED });
         unless_outdated(
             self.patch(&self.path::<RivvenCluster>(), self.view.name, &patch)
                 .await,
@@ -131,11 +130,11 @@ impl<'a> Writer<'a> {
         let mut annotations = json!({});
         if let Some(volume) = &request.volume {
             // An earlier value may report a gap that nobody has confirmed.
-            let earlier = annotation(&view.cluster, Confirmation::RESTORED);
-            annotations[Confirmation::RESTORED] = json!(earlier.unwrap_or(volume));
+            let earlier = annotation(&view.cluster, RESTORED);
+            annotations[RESTORED] = json!(earlier.unwrap_or(volume));
             if record.replaced.is_some() {
                 // On another volume, the same offsets are other records, whose loss must be reported.
-                annotations[LOSSES_SEEN] = Value::Null;
+                annotations[LOSSES_SEEN] = json!(ERASED);
             }
         } else {
             annotations[REBUILD] = json!(request.until.as_deref().unwrap_or("latest"));

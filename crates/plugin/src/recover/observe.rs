@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::evidence::{self, is_only_archive_lost, time};
 use super::owner;
 use crate::annotations::{
-    REBUILD, TAKE_OVER, annotation, canary, is_protected, recovery, volume_lost_at,
+    REBUILD, TAKE_OVER, annotation, canary, is_confirmed, is_protected, recovery, volume_lost_at,
 };
 use crate::server::{Error, Server, condition, name_of};
 
@@ -131,8 +131,9 @@ impl<'a> View<'a> {
         seen.serves = condition(cluster, "Serving", "True").is_some()
             && condition(&self.pod, "Ready", "True").is_some();
         seen.are_records_gone = condition(cluster, "RecordsPresent", "False").is_some();
-        // A confirmation deletes the annotation, and changes no generation that would show that the status is behind.
-        seen.serves &= !seen.are_records_gone || canary(cluster).lost_at.is_some();
+        // A confirmation changes no generation that would show that the status is behind.
+        seen.serves &= !seen.are_records_gone
+            || (canary(cluster).lost_at.is_some() && !is_confirmed(cluster, Reason::RecordsGone));
         seen.stateful_set = presence(&self.stateful_set);
         seen.is_stateful_set_foreign =
             !self.stateful_set.is_null() && !is_owned(&self.stateful_set, cluster);

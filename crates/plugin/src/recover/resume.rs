@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::execute::{ATTEMPTS, unless_outdated, version};
 use super::messages::way_back;
 use super::observe::is_deleting;
-use crate::annotations::{RECOVERY, annotation, recovery, unswitched_recovery};
+use crate::annotations::{ERASED, RECOVERY, annotation, recovery, unswitched_recovery};
 use crate::server::{Error, Server, name_of};
 
 /// What has become of the cluster's recovery.
@@ -33,7 +33,7 @@ pub async fn resume(server: &Server, name: &str) -> Result<Resumed, Error> {
         };
         match abandon(&record, running_on(server, name).await?.as_deref()) {
             Abandonment::Resume => {
-                if write(server, cluster, json!({ RECOVERY: null }), true).await? {
+                if write(server, cluster, json!({ RECOVERY: ERASED }), true).await? {
                     return Ok(Resumed::Abandoned);
                 }
             }

@@ -64,7 +64,7 @@ async fn each_report_of_a_single_broker_ends_with_its_confirmation() {
     });
     ends("VolumeDamaged").await;
 
-    world.annotate(CLUSTERS, "x", LOST, Some("orders/0 from offset 7"));
+    world.record(CLUSTERS, "x", LOST, "orders/0 from offset 7");
     ends("RecordsLost").await;
 
     for (restored, reason) in [
@@ -75,6 +75,7 @@ async fn each_report_of_a_single_broker_ends_with_its_confirmation() {
         world.annotate(CLUSTERS, "x", "rivven.io/restored", Some(restored));
         world.settle().await.unwrap();
         confirm(&terminal, reason);
+        world.settle().await.unwrap();
     }
     // A healthy cluster has a canary too.
     terminal.run("confirm").assert(0, &["Nothing waits"]);
@@ -111,7 +112,7 @@ async fn the_losses_of_backups_and_sinks_are_confirmed_one_by_one() {
     let sink =
         json!({ "name": "out", "connector": "stdout", "topics": ["t"], "consumerGroup": "g" });
     world.apply(connect(&json!({ "sinks": [sink] })));
-    world.annotate(CONNECTS, "p", "rivven.io/undelivered", Some("{}"));
+    world.record(CONNECTS, "p", "rivven.io/undelivered", "{}");
 
     let terminal = Terminal::at(&world.sim);
     for reason in [
@@ -184,8 +185,9 @@ fn only_the_loss_that_was_named_is_confirmed() {
     let lose = |what: &str| {
         let why = ("AsWanted", "");
         let mut cluster = with_status("RivvenCluster", ("shop", "x"), &json!({}), "Ready", why);
-        cluster["metadata"]["annotations"] = json!({ LOST: what });
-        cluster["status"]["confirmations"] = json!([]);
+        cluster["status"]["confirmations"] = json!([{
+            "reason": "RecordsLost", "message": what, "annotation": "rivven.io/confirm-loss", "id": format!("loss-{}", what.len()),
+        }]);
         put(&sim, vec![cluster]);
     };
     lose("first\u{1b}[2J");
@@ -234,13 +236,19 @@ fn the_id_comes_from_its_field_and_a_missing_list_is_not_an_empty_one() {
             why,
         );
         let is_unlisted = confirmations.is_null();
+        let is_unknown = confirmations[0].is_object() && written.is_null();
         backup["status"]["confirmations"] = confirmations;
         put(&sim, vec![backup]);
         if is_unlisted {
             let listed = Terminal::at(&sim).run("confirm");
             listed.assert(1, &["its status does not say"]);
         }
-        Terminal::at(&sim).run("confirm backup/b RecordsNotSaved");
+        let confirmed = Terminal::at(&sim).run("confirm backup/b RecordsNotSaved");
+        if is_unknown {
+            confirmed.assert_error("which this plugin cannot confirm");
+            let listed = Terminal::at(&sim).run("confirm");
+            listed.assert(1, &["reports RecordsNotSaved"]);
+        }
         let stored = sim.get(BACKUPS, "default", "b").unwrap();
         assert_eq!(stored["metadata"]["annotations"], written);
     }

@@ -51,12 +51,7 @@ fn prepare_rebuild(world: &World, status: &Value) {
         &json!({ "storage": { "rebuild": { "backupRef": { "name": "b" } } } }),
     );
     let state = json!({ "cluster": world.uid(CLUSTERS, "x"), "stage": "Protected" });
-    world.annotate(
-        CLUSTERS,
-        "x",
-        "rivven.io/rebuild-state",
-        Some(&state.to_string()),
-    );
+    world.record(CLUSTERS, "x", "rivven.io/rebuild-state", &state.to_string());
 }
 
 /// A broker that has started on a new volume. Returns the names of the old and the new one.
@@ -118,7 +113,7 @@ async fn the_list_begins_before_a_loss_only_until_a_recovery_has_ended_it() {
             ("rivven.io/canary", canary),
             ("rivven.io/rebuild-state", rebuild),
         ] {
-            world.annotate(CLUSTERS, "x", key, Some(&value.to_string()));
+            world.record(CLUSTERS, "x", key, &value.to_string());
         }
         let listed = Terminal::at(&world.sim).run("recover x");
         let first = listed.out.split("The archive of backup b").nth(1).unwrap();
@@ -236,7 +231,8 @@ async fn resume_abandons_a_recovery_only_while_the_broker_runs_on_its_old_claim(
             &cluster["spec"]["paused"],
             &cluster["metadata"]["annotations"][RECOVERY],
         ];
-        assert_eq!(left.map(Value::is_null), [deleted.is_none(); 2]);
+        let is_erased = |it: &Value| it.is_null() || it == "";
+        assert_eq!(left.map(is_erased), [deleted.is_none(); 2]);
     }
 }
 
@@ -310,7 +306,7 @@ async fn the_last_volume_is_listed_and_stops_a_rebuild_after_its_claim_reference
             (it["spec"]["claimRef"], it["status"]["phase"]) = (Value::Null, json!("Available"));
         });
         let canary = json!({ "cluster": world.uid(CLUSTERS, "x"), "created": true, "volume": old, "lostAt": at });
-        world.annotate(CLUSTERS, "x", "rivven.io/canary", Some(&canary.to_string()));
+        world.record(CLUSTERS, "x", "rivven.io/canary", &canary.to_string());
     };
     let rebuild = "recover x --from-backup --until 2020-01-01T00:00:00Z";
     set_loss(json!(world.sim.now()));

@@ -260,6 +260,15 @@ impl Workarounds {
                 "BUFFER_FULL: too many large requests of {client} are waiting: send this one again later"
             )));
         };
+        let of_operator = match &request {
+            Request::CreateTopic { name: topic, .. } | Request::AlterTopicConfig { topic, .. }
+                if peer == Peer::Operator =>
+            {
+                self.deletions.note_canary(topic);
+                Some(topic)
+            }
+            _ => None,
+        };
         if let Some(list) = managed_topics(&request) {
             self.deletions.set_managed(list).await;
             return Ok(Response::TopicConfigAltered {
@@ -267,10 +276,7 @@ impl Workarounds {
                 changed_count: 1,
             });
         }
-        if let Request::CreateTopic { name: topic, .. } | Request::AlterTopicConfig { topic, .. } =
-            &request
-            && peer == Peer::Operator
-        {
+        if let Some(topic) = of_operator {
             self.deletions.add_managed(topic).await;
         }
         match &request {

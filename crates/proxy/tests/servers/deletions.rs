@@ -218,6 +218,23 @@ async fn a_deletion_waits_for_the_list_of_an_operator_that_is_down() {
 }
 
 #[tokio::test]
+async fn only_the_operator_deletes_the_current_canary() {
+    const EARLIER: &str = "rivven-operator-canary-earlier";
+    let (pod, _proxy, _broker) = start().await;
+    for topic in [CANARY, EARLIER] {
+        pod.direct().await.ok(&create_topic(topic, 1)).await;
+    }
+    let mut client = pod.stranger().await;
+    client.fails(&delete_topic(EARLIER), "lost volume").await;
+
+    let mut operator = named(&pod, "rivven-operator").await;
+    operator.ok(&managed("")).await;
+    client.fails(&delete_topic(CANARY), "lost volume").await;
+    client.ok(&delete_topic(EARLIER)).await;
+    operator.ok(&delete_topic(CANARY)).await;
+}
+
+#[tokio::test]
 async fn only_an_administrator_names_the_managed_topics() {
     let mut policy = policy();
     policy["users"]["tuner"] = user(serde_json::json!({"topics": {"*": ["Alter"]}}));

@@ -41,6 +41,8 @@ pub fn apply(observed: &mut Observation, step: &Step) {
             let pod = broker(observed, *ordinal).and_then(|broker| broker.pod.as_mut());
             edit(pod, |pod| pod.terminating = true);
             observed.rollout.resizes.remove(ordinal);
+            // Only the pod that has refused a blank disk shows that.
+            observed.recovery.rebuild.is_blank = false;
         }
         Step::ResizePod { ordinal, .. } => {
             drop(
@@ -51,7 +53,10 @@ pub fn apply(observed: &mut Observation, step: &Step) {
             );
         }
         Step::RecordRebuild(stage) => record_stage(observed, *stage),
-        Step::RecordCanary(state) if protection::begins_with_canary(observed, state) => {
+        _ if step
+            .canary()
+            .is_some_and(|it| protection::begins_with_canary(observed, it)) =>
+        {
             record_stage(observed, Stage::Protected);
         }
         Step::StartEmpty => {

@@ -8,13 +8,29 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use crate::reconcile::Meta;
-use crate::recovery::Request;
+use crate::status::{Reason, loss_id};
 
 const TOPIC_PREFIX: &str = "rivven-operator-canary-";
 
-/// The canary topic of the cluster with this uid.
-pub fn topic(cluster_uid: &str) -> String {
-    format!("{TOPIC_PREFIX}{cluster_uid}")
+/// It begins the [suffix](State::suffix) of a name, and no uid has it.
+const SEPARATOR: char = '_';
+
+/// The canary topic with this id, which is a cluster's uid followed by any [suffix](State::suffix).
+pub fn topic(id: &str) -> String {
+    format!("{TOPIC_PREFIX}{id}")
+}
+
+/// Returns the [suffix](State::suffix) of a topic's name, if the topic is a canary of this cluster.
+pub fn suffix<'a>(topic: &'a str, cluster_uid: &str) -> Option<&'a str> {
+    let suffix = topic
+        .strip_prefix(TOPIC_PREFIX)?
+        .strip_prefix(cluster_uid)?;
+    (suffix.is_empty() || suffix.starts_with(SEPARATOR)).then_some(suffix)
+}
+
+/// Whether a topic is the canary of a volume that the same cluster had before that of the `other` canary.
+pub fn precedes(topic: &str, other: &str) -> bool {
+    topic.split(SEPARATOR).next() == other.split(SEPARATOR).next() && topic < other
 }
 
 /// Whether this is a canary topic, which sinks, backups, retention and `RivvenTopic`s ignore. An adopted
@@ -29,6 +45,10 @@ pub fn is_reserved(topic: &str) -> bool {
 pub struct State {
     /// The topic has existed on the broker.
     pub created: bool,
+    /// What follows the cluster's uid in the topic's name. Each volume after the first has its own, so that an
+    /// earlier volume is noticed when it returns.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub suffix: String,
     /// When the broker first started without the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_at: Option<DateTime<Utc>>,
@@ -37,7 +57,7 @@ pub struct State {
     /// The uid of the pod that was replaced after an I/O error, until another one has worked for a while.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_pod: Option<String>,
-    /// The uid of the earlier cluster whose canary came with an adopted volume. That topic is probed until
+    /// The id of the earlier cluster's canary, which came with an adopted volume. That topic is probed until
     /// it was found and this cluster has its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inherited_from: Option<String>,
@@ -64,6 +84,32 @@ pub struct State {
 }
 
 impl State {
+    /// The state of a volume that starts empty or rebuilt at this time.
+    pub fn of_new_volume(now: DateTime<Utc>) -> Self {
+        Self {
+            suffix: format!("{SEPARATOR}{}", now.format("%Y%m%dT%H%M%SZ")),
+            ..Self::default()
+        }
+    }
+
+    /// The id of the topic that the cluster with this uid creates.
+    pub fn own_id(&self, cluster_uid: &str) -> String {
+        format!("{cluster_uid}{}", self.suffix)
+    }
+
+    /// The id of the topic that must be on the volume.
+    pub fn probed_id(&self, cluster_uid: &str) -> String {
+        let inherited = self.inherited_from.clone();
+        inherited.unwrap_or_else(|| self.own_id(cluster_uid))
+    }
+
+    /// The id that confirms that the topic is gone.
+    pub(crate) fn loss_id(&self, cluster: &Meta) -> Option<String> {
+        let found = self.found_instead.as_deref().unwrap_or_default();
+        let reason = Reason::RecordsGone.as_str();
+        Some(loss_id(&cluster.uid, reason, found, self.lost_at?))
+    }
+
     /// Whether this container has less of the topic than an earlier one, and nothing records that yet.
     pub fn has_fallen(&self, ends: Ends, container: &str) -> bool {
         let is_due = self.created && self.compared.as_deref() != Some(container);
@@ -128,14 +174,18 @@ pub struct Probe {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Canary {
     pub recorded: State,
-    /// The uid of the earlier cluster whose canary must be on the volume that awaits its adoption.
+    /// The id of the earlier cluster's canary, which must be on the volume that awaits its adoption.
     pub inheritable: Option<String>,
     /// `None`: the broker is not up, or the cluster has no canary.
     pub probe: Option<Probe>,
     pub ends: Ends,
-    /// The canary topic of another cluster on the probed broker. It is looked for only while this cluster's is
-    /// missing or not yet recorded.
+    /// Another canary topic on the probed broker. It is looked for only while the current one is missing or not
+    /// yet recorded.
     pub other_topic: Option<String>,
+    /// The suffix of that topic, if it is this cluster's canary of an earlier volume.
+    pub earlier_suffix: Option<String>,
+    /// `kubectl rivven recover` has begun and not finished.
+    pub is_recovery_requested: bool,
     /// The `PersistentVolume` to which the broker's claim is bound.
     pub volume: Option<String>,
 }
@@ -147,6 +197,15 @@ impl Canary {
         let Some(probe) = &self.probe else {
             return recorded;
         };
+        if let Some(suffix) = self.recovered_suffix() {
+            return State {
+                created: true,
+                suffix: suffix.clone(),
+                volume: self.volume.clone(),
+                accepted_at: recorded.accepted_at,
+                ..State::default()
+            };
+        }
         let lost_at = match probe.topic {
             // The topic exists, so clear any recorded loss: the original volume may be back.
             Topic::Found => None,
@@ -191,11 +250,23 @@ impl Canary {
                 .then_some(probe.started_at)
                 .or(recorded.accepted_at),
             created: recorded.created || probe.topic == Topic::Found,
+            suffix: recorded.suffix,
             lost_at,
             refusal: earlier.or(new),
             replaced_pod: recorded.replaced_pod,
             inherited_from: recorded.inherited_from,
         }
+    }
+
+    const fn is_recovered(&self) -> bool {
+        self.is_recovery_requested || self.recorded.is_recovering
+    }
+
+    /// A recovery that has chosen an earlier volume of this cluster continues with that volume's canary.
+    pub(crate) fn recovered_suffix(&self) -> Option<&String> {
+        let is_missing = self.probe.as_ref()?.topic == Topic::Missing;
+        let suffix = self.earlier_suffix.as_ref();
+        suffix.filter(|_| is_missing && self.is_recovered())
     }
 
     fn has_fallen(&self) -> bool {
@@ -205,10 +276,9 @@ impl Canary {
 
     /// Describes the losses that the probe shows, which must be recorded together with [`Self::state`]. A recovery
     /// has none, because its plan has said what is lost.
-    pub fn losses(&self, meta: &Meta, recovery: Option<&Request>) -> Vec<String> {
-        let is_recovered = recovery.is_some() || self.recorded.is_recovering;
+    pub fn losses(&self, meta: &Meta) -> Vec<String> {
         let probe = self.probe.as_ref().filter(|it| it.topic == Topic::Found);
-        let Some(probe) = probe.filter(|_| !is_recovered) else {
+        let Some(probe) = probe.filter(|_| !self.is_recovered()) else {
             return Vec::new();
         };
         let time = |time: DateTime<Utc>| time.format("%Y-%m-%d %H:%M:%S UTC");

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::node::FailedNode;
 use crate::facts::Claim;
+use crate::reconcile::Meta;
+use crate::status::{Reason, loss_id};
 
 /// The name of a volume that does not exist. A StatefulSet recreates a deleted claim at once. With this
 /// name in the template, the new claim is a placeholder that never binds, so no empty broker starts.
@@ -74,8 +76,6 @@ pub struct Rebuild {
     pub is_first_pod: bool,
     /// The volume got its records from a backup or a recovery.
     pub is_restored: bool,
-    /// The id of the loss after which a person has allowed an empty broker.
-    pub confirmed_loss: Option<String>,
     /// Why the live StatefulSet cannot be replaced by one that creates placeholders.
     pub refused_replacement: Option<String>,
 }
@@ -93,14 +93,23 @@ impl Rebuild {
 }
 
 impl Stage {
-    /// The id that confirms this loss, and no later one.
-    pub(crate) fn loss_id(self) -> Option<String> {
+    const fn lost_since(self) -> Option<DateTime<Utc>> {
         match self {
-            Self::Lost { since } | Self::Rebuilding { since, .. } => {
-                Some(since.format("%Y%m%dT%H%M%SZ").to_string())
-            }
+            Self::Lost { since } | Self::Rebuilding { since, .. } => Some(since),
             Self::Off | Self::Protected => None,
         }
+    }
+
+    pub(crate) fn loss_id(self, cluster: &Meta) -> Option<String> {
+        let (reason, since) = (Reason::VolumeLost.as_str(), self.lost_since()?);
+        Some(loss_id(&cluster.uid, reason, "", since))
+    }
+
+    /// Whether a person has allowed an empty broker. Release 0.2.0 has offered the time of the loss as its id.
+    pub(crate) fn is_confirmed(self, cluster: &Meta) -> bool {
+        let time = self.lost_since().map(|it| it.format("%Y%m%dT%H%M%SZ"));
+        let ids = [self.loss_id(cluster), time.map(|it| it.to_string())];
+        ids.iter().flatten().any(|it| cluster.is_confirmed(it))
     }
 
     /// Whether backups are suspended, so that the archive stays as it is.

@@ -131,3 +131,23 @@ impl Provisioning {
         claim.ours && !claim.bound && self.unprovisioned.contains_key(&claim.name)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inodes_are_suspected_only_if_the_volume_has_free_bytes() {
+        for is_full in [false, true] {
+            let disk = GuardedDisk {
+                is_full,
+                io_error: Some("No space left on device".to_owned()),
+                ..GuardedDisk::default()
+            };
+            assert_eq!(
+                disk.refusal().is_some_and(|it| it.contains("inodes")),
+                !is_full
+            );
+        }
+    }
+}

@@ -1,51 +1,72 @@
 //! Creates the canary topic, and records the results of its probes.
 
 use super::rollout::io_error;
-use crate::cluster::observation::Observation;
 use crate::cluster::observation::canary::{State, Topic};
+use crate::cluster::observation::{Observation, Recovery};
 use crate::cluster::step::Step;
 use crate::facts::Pod;
 
-/// Returns the canary topic's steps, which run before the steps in `others`.
-pub(crate) fn steps(observed: &Observation, others: &[Step]) -> Vec<Step> {
+/// Returns the canary topic's step, which runs before the steps in `others`.
+pub(crate) fn step(observed: &Observation, others: &[Step]) -> Option<Step> {
     let canary = &observed.recovery.canary;
     // A restored pod may run before the adoption. Its probe must not replace the earlier cluster's record.
     if let Some(earlier) = &canary.inheritable {
-        return Vec::from_iter(inherit(earlier, others));
+        return inherit(earlier, others);
     }
     if !observed.finalizer || observed.spec.paused {
-        return Vec::new();
+        return None;
     }
     let Some(probe) = &canary.probe else {
-        return Vec::from_iter(while_down(observed));
+        return while_down(observed);
     };
-    let state = canary.state();
-    let lacks_own = match probe.topic {
-        Topic::Missing | Topic::Deleted => true,
+    if let Some(step) = after_confirmation(observed) {
+        return Some(step);
+    }
+    let state = State {
+        replaced_pod: io_error::replaced_pod(observed),
+        ..canary.state()
+    };
+    if is_creation_due(observed, &probe.topic, &state) {
+        return Some(Step::CreateCanary {
+            container: probe.container.clone(),
+            state: Box::new(State {
+                created: true,
+                inherited_from: None,
+                // A new topic can begin at a lower offset.
+                end: None,
+                volume: state.volume.or_else(|| canary.volume.clone()),
+                ..state
+            }),
+        });
+    }
+    (state != canary.recorded).then(|| {
+        let end = state.end.max(canary.ends.written);
+        Step::RecordCanary(State { end, ..state })
+    })
+}
+
+/// No other step delays the creation, because a step that keeps failing would leave the volume unguarded.
+fn is_creation_due(observed: &Observation, topic: &Topic, state: &State) -> bool {
+    let Recovery {
+        canary, rebuild, ..
+    } = &observed.recovery;
+    let lacks_own = match topic {
+        Topic::Missing | Topic::Deleted => canary.recovered_suffix().is_none(),
         Topic::Found => state.inherited_from.is_some(),
         Topic::Unknown { .. } => false,
     };
-    // Recreating the topic would hide a data loss, and a failed creation must not block a repair.
-    let creates =
-        lacks_own && state.lost_at.is_none() && state.refusal.is_none() && others.is_empty();
-    let create = creates.then(|| Step::CreateCanary {
-        container: probe.container.clone(),
-    });
-    let state = State {
-        created: state.created || creates,
-        replaced_pod: io_error::replaced_pod(observed),
-        inherited_from: state.inherited_from.filter(|_| !creates),
-        // A new topic can begin at a lower offset.
-        end: state.end.filter(|_| !creates),
-        volume: state.volume.or(canary.volume.clone().filter(|_| creates)),
-        ..state
-    };
-    // Record after creating, because a recorded topic that is missing counts as a data loss.
-    let record = (state != canary.recorded).then(|| {
-        let end = state.end.max(canary.ends.written.filter(|_| !creates));
-        Step::RecordCanary(State { end, ..state })
-    });
-    create.into_iter().chain(record).collect()
+    let would_hide_loss = state.lost_at.is_some() || rebuild.stage.lacks_volume();
+    // A creation that fails records nothing, but the replacement of a pod must be recorded before it happens.
+    let may_fail = state.refusal.is_some() || state.replaced_pod != canary.recorded.replaced_pod;
+    lacks_own && !would_hide_loss && !may_fail
+}
+
+/// Accepts the volume that the broker has now, once a person has confirmed that the canary is gone.
+fn after_confirmation(observed: &Observation) -> Option<Step> {
+    let meta = &observed.meta;
+    let loss_id = observed.recovery.canary.state().loss_id(meta)?;
+    meta.is_confirmed(&loss_id)
+        .then(|| Step::RecordCanary(State::of_new_volume(meta.now)))
 }
 
 /// Saves what the next probe needs if the operator restarts before the broker does.
@@ -55,9 +76,12 @@ pub(crate) fn while_down(observed: &Observation) -> Option<Step> {
     if !canary.recorded.created || observed.spec.paused || pod.is_some_and(Pod::is_up) {
         return None;
     }
+    if let Some(step) = after_confirmation(observed) {
+        return Some(step);
+    }
     let state = State {
         end: canary.recorded.end.max(canary.ends.durable()),
-        is_recovering: canary.recorded.is_recovering || observed.recovery.request.is_some(),
+        is_recovering: canary.recorded.is_recovering || canary.is_recovery_requested,
         ..canary.recorded.clone()
     };
     (state != canary.recorded).then_some(Step::RecordCanary(state))

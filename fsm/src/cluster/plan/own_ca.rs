@@ -13,7 +13,7 @@ use chrono::{DateTime, TimeDelta, Utc};
 use crate::cluster::observation::{Ca, Issued, OwnCa, OwnSecret};
 use crate::cluster::step::Step;
 use crate::facts::Presence;
-use crate::status::{ConditionType, Confirmation, Finding, Reason};
+use crate::status::{ConditionType, Finding, Reason};
 
 /// How long a CA is valid.
 pub const CA_LIFETIME: TimeDelta = TimeDelta::days(3653);
@@ -90,12 +90,7 @@ pub fn obstacle(own: &OwnCa) -> Option<Finding> {
         "the cluster's CA is no longer in Secret {}, so no certificate can be issued",
         own.ca_secret.name
     );
-    let finding = Finding::warning(Reason::CaLost, is_lost(own).then_some(seen))?;
-    Some(
-        finding
-            .ending_in_outage()
-            .confirmed_by(Confirmation::delete(Confirmation::CA)),
-    )
+    Finding::warning(Reason::CaLost, is_lost(own).then_some(seen)).map(Finding::ending_in_outage)
 }
 
 fn secrets(own: &OwnCa) -> impl Iterator<Item = &OwnSecret> {

@@ -34,13 +34,14 @@ pub fn begins_with_canary(observed: &Observation, state: &canary::State) -> bool
 /// The stage that the cluster has reached, although it may not be recorded yet.
 pub(super) fn stage(observed: &Observation) -> Stage {
     let rebuild = &observed.recovery.rebuild;
+    let awaits_claim = rebuild.creates_placeholders || observed.objects.stateful_set.is_none();
     match rebuild.stage {
         _ if !rebuild.is_for_single_broker() => Stage::Off,
         Stage::Off if has_volume(observed) && awaits_first_broker(observed) => Stage::Off,
         // This includes a volume that a user has recovered, which takes precedence over a rebuild.
         _ if has_volume(observed) => Stage::Protected,
         // The first claim is gone, and a broker may have served from it while the operator was down.
-        Stage::Off if rebuild.creates_placeholders && !is_unused(observed) => Stage::Protected,
+        Stage::Off if awaits_claim && !is_unused(observed) => Stage::Protected,
         stage => stage,
     }
 }

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use super::answer::Plan;
 use super::protection::{self, is_blank, volume};
 use super::restore::BROKER;
-use crate::cluster::observation::rebuild::{Mode, Rebuild, Stage};
+use crate::cluster::observation::rebuild::{Mode, Stage};
 use crate::cluster::observation::{Object, Observation};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
@@ -44,7 +44,7 @@ pub(crate) fn plan(observed: &Observation) -> Plan {
         ),
         (Stage::Protected, _) => record_loss(observed, GONE),
         // The protection ends last, because a StatefulSet with a placeholder would turn it on again.
-        _ if is_confirmed(rebuild) => match start_anew(observed) {
+        _ if rebuild.stage.is_confirmed(&observed.meta) => match start_anew(observed) {
             Plan::Done => Plan::act(Step::StartEmpty, Reason::BrokersStarting, STARTS_EMPTY),
             plan => plan,
         },
@@ -93,10 +93,6 @@ pub(crate) fn plan(observed: &Observation) -> Plan {
     }
 }
 
-fn is_confirmed(rebuild: &Rebuild) -> bool {
-    rebuild.confirmed_loss.is_some() && rebuild.confirmed_loss == rebuild.stage.loss_id()
-}
-
 fn record_loss(observed: &Observation, message: &str) -> Plan {
     let since = observed.meta.now;
     Plan::act(
@@ -114,7 +110,7 @@ fn on_blank_volume(observed: &Observation) -> Plan {
     }
     if !rebuild.stage.lacks_volume() {
         record_loss(observed, BLANK)
-    } else if is_confirmed(rebuild) {
+    } else if rebuild.stage.is_confirmed(&observed.meta) {
         Plan::act(Step::StartEmpty, Reason::BrokersStarting, STARTS_EMPTY)
     } else {
         Plan::wait(Reason::VolumeLost, BLANK, None)
@@ -124,10 +120,10 @@ fn on_blank_volume(observed: &Observation) -> Plan {
 /// A new pod reads at once that a blank volume is allowed. The kubelet would retry the old pod only after minutes.
 fn restart_refusing_pod(observed: &Observation) -> Plan {
     let is_told = observed.objects.presence(Object::ConfigMap) == Some(&Presence::Current);
-    let is_replaced = observed.objects.lasting_set().is_some();
+    let gets_new_pod = observed.objects.lasting_set().is_some();
     match observed
         .pod(BROKER)
-        .filter(|it| is_told && is_replaced && !it.terminating)
+        .filter(|it| is_told && gets_new_pod && !it.terminating)
     {
         Some(pod) => Plan::act(
             Step::RestartPod {

@@ -1,10 +1,10 @@
 //! Reports brokers that have started without their records, in every phase, until a person confirms it.
 
 use super::copies;
-use crate::cluster::observation::Observation;
+use crate::cluster::observation::{Observation, canary};
 use crate::cluster::plan::{Plan, formation};
 use crate::phase::Kind;
-use crate::status::{ConditionType, Confirmation, Finding, Reason};
+use crate::status::{ConditionType, Confirmation, Finding, Reason, Record};
 
 /// The loss is an outage while the broker is up. Otherwise the cluster keeps the planners' `reason`, which
 /// says why it is not. So it does for a deleted claim, whose records can still be saved.
@@ -16,13 +16,19 @@ pub(crate) fn records_gone(observed: &Observation, reason: Reason) -> Option<Fin
         // The broker is up and is not probed, so the cluster no longer has a canary.
         return None;
     }
-    let confirmation = Confirmation::delete(Confirmation::CANARY);
+    let confirmation = Confirmation::set(Confirmation::LOSS, &state.loss_id(&observed.meta)?);
     let confirm = command(&confirmation, observed);
     let (seen, action) = match state.found_instead {
         Some(topic) => (
-            format!(
-                "broker 0 has started on another cluster's volume, which has the topic {topic} instead of this cluster's canary; it may be the volume that you have recovered, or an old snapshot"
-            ),
+            if canary::suffix(&topic, &observed.meta.uid).is_some() {
+                format!(
+                    "broker 0 has started on an earlier volume of this cluster, which has the topic {topic} instead of the current canary, so the records since the empty start or the rebuild are missing"
+                )
+            } else {
+                format!(
+                    "broker 0 has started on another cluster's volume, which has the topic {topic} instead of this cluster's canary; it may be the volume that you have recovered, or an old snapshot"
+                )
+            },
             format!(
                 "check its records; confirming keeps them, creates the missing topics, and lets records and restore points expire again; to confirm that this is the right volume: {confirm}"
             ),
@@ -51,7 +57,8 @@ pub(crate) fn volume_lost(observed: &Observation, cause: &Finding) -> Option<Fin
     if cause.reason() != Reason::VolumeLost || observed.spec.paused || is_recovering {
         return None;
     }
-    let confirmation = Confirmation::set(Confirmation::LOSS, &rebuild.stage.loss_id()?);
+    let confirmation =
+        Confirmation::set(Confirmation::LOSS, &rebuild.stage.loss_id(&observed.meta)?);
     let action = format!(
         "{}; to give the records up and start an empty broker, which reuses their offsets: {}",
         copies::after_lost_volume(observed),
@@ -68,18 +75,21 @@ pub(crate) fn lost_membership(observed: &Observation) -> Option<Finding> {
         Plan::Stalled(cause) if Reason::MembershipLost == cause.reason => Some(
             Finding::from(cause)
                 .with_action(after_lost_membership(observed))
-                .confirmed_by(Confirmation::delete(Confirmation::FORMED)),
+                .confirmed_by(observed.meta.confirmation(Record::Formed)),
         ),
         _ => None,
     }
 }
 
 pub(crate) fn after_lost_membership(observed: &Observation) -> String {
-    format!(
-        "to confirm the loss and form an empty cluster: {}; {}",
-        command(&Confirmation::delete(Confirmation::FORMED), observed),
-        copies::restore(observed)
-    )
+    let restore = copies::restore(observed);
+    match observed.meta.confirmation(Record::Formed) {
+        Some(confirmation) => format!(
+            "to confirm the loss and form an empty cluster: {}; {restore}",
+            command(&confirmation, observed)
+        ),
+        None => restore,
+    }
 }
 
 fn command(confirmation: &Confirmation, observed: &Observation) -> String {

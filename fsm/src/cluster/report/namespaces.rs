@@ -3,16 +3,23 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::observation::Namespaces;
-use crate::status::{Finding, Reason};
+use crate::phase::Kind;
+use crate::reconcile::Meta;
+use crate::status::{Finding, Reason, Record};
 
 impl Namespaces {
-    pub(crate) fn finding(&self, (namespace, name): (&str, &str)) -> Option<Finding> {
+    pub(crate) fn finding(&self, cluster: &Meta) -> Option<Finding> {
         if let Some(unwatched) = list(&self.unwatched) {
             let seen = format!(
                 "the operator does not watch namespaces that have objects on this cluster ({unwatched}), so their logins and rules stay as they are, and only topics with a RivvenTopic that it can read expire"
             );
+            let command = cluster
+                .confirmation(Record::UsedBy)
+                .map_or_else(String::new, |it| {
+                    format!(", or run: {}", it.command(Kind::Cluster, cluster.key()))
+                });
             let action = format!(
-                "add them to the chart's watchNamespaces; to end their logins and their topics' own retention instead, remove them from allowedNamespaces, or run: kubectl annotate rivvencluster {name} -n {namespace} rivven.io/used-by-"
+                "add them to the chart's watchNamespaces; to end their logins and their topics' own retention instead, remove them from allowedNamespaces{command}"
             );
             return Some(Finding::new(Reason::NamespaceUnwatched, seen).with_action(action));
         }

@@ -9,8 +9,9 @@ use crate::cluster::observation::{Observation, OpenFiles, ProxyReport};
 use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::{objects, restore};
 use crate::cluster::retry;
+use crate::phase::Kind;
 use crate::retention::{hold_finding, kept_records};
-use crate::status::{ConditionType, Confirmation, Finding, Reason};
+use crate::status::{ConditionType, Confirmation, Finding, Reason, Record};
 
 /// The time that a machine may need to reboot.
 const REBOOT: Duration = Duration::from_mins(15);
@@ -44,8 +45,8 @@ pub(crate) fn warnings(observed: &Observation) -> Vec<Finding> {
         recovery,
         ..
     } = observed;
-    let (cluster, rebuild) = (observed.meta.key(), &recovery.rebuild);
-    let restored = |it: Finding| it.confirmed_by(Confirmation::delete(Confirmation::RESTORED));
+    let (cluster, rebuild) = (&observed.meta, &recovery.rebuild);
+    let restored = |it: Finding| cluster.offer(Kind::Cluster, Record::Restored, it);
     let warnings = [
         // Losses.
         lost_records(observed),
@@ -178,9 +179,12 @@ fn lost_records(observed: &Observation) -> Option<Finding> {
         Reason::RecordsLost,
         observed.recovery.losses.iter().chain(unrecorded),
     )?
-    .with_summary("records may be missing, and none expire until you acknowledge that")
-    .confirmed_by(Confirmation::delete(Confirmation::RECORDS_LOST));
-    Some(finding)
+    .with_summary("records may be missing, and none expire until you acknowledge that");
+    Some(
+        observed
+            .meta
+            .offer(Kind::Cluster, Record::RecordsLost, finding),
+    )
 }
 
 fn damaged_volume(observed: &Observation) -> Option<Finding> {

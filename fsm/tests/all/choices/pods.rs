@@ -114,6 +114,33 @@ fn a_template_without_a_safeguard_lasts_for_one_pod() {
 }
 
 #[test]
+fn a_pod_that_has_served_without_a_safeguard_while_the_operator_was_down_keeps_its_template() {
+    for flags @ [is_ready, has_served] in combinations() {
+        let mut case = Case::serving();
+        let options = &mut case.accepted().options;
+        (options.check_image, options.unprotected_pod) = (None, Some("earlier".to_owned()));
+        (case.pod().ready, case.facts.start.has_served) = (is_ready, has_served);
+        let lacks_safeguard = case.in_force().lacks_safeguard();
+        assert_eq!(lacks_safeguard, is_ready || has_served, "{flags:?}");
+    }
+}
+
+#[test]
+fn a_dry_run_without_an_answer_costs_a_part_only_while_no_pod_exists() {
+    for lacks_pod in [false, true] {
+        let mut case = Case::serving();
+        (case.facts.image, case.facts.lacks_pod) = (Some("2"), lacks_pod);
+        case.world.spec.pod.setting += 1;
+        case.dry_run = Box::new(|spec| match parts(spec) {
+            [true, ..] => DryRun::Refused(text()),
+            [.., true] => DryRun::Failed(text()),
+            _ => DryRun::Passed,
+        });
+        assert_eq!(case.choice().admission == Admission::Accepted, lacks_pod);
+    }
+}
+
+#[test]
 fn the_check_is_skipped_only_for_the_named_pod_while_that_does_not_start() {
     for conditions @ [is_named, is_down] in combinations() {
         let mut case = Case::serving();

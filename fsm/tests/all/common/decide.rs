@@ -23,6 +23,7 @@ pub fn meta(now: DateTime<Utc>) -> Meta {
     Meta {
         namespace: "default".to_owned(),
         name: "x".to_owned(),
+        uid: "uid".to_owned(),
         now,
         ..Meta::default()
     }

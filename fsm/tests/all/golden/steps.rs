@@ -54,7 +54,7 @@ fn of_clusters() -> Vec<StepPolicy> {
         ChangeVoters { voters }, TransferController { to }, RecordMoves { moves },
         Reassign { topic, partition, replicas }, RecordEmpty { claim, uid, since }, RestartPod { ordinal, uid },
         DeletePod { ordinal, uid }, DeleteStatefulSet { uid }, KeepVolume { claim, uid }, DeleteVolume { claim, uid },
-        RemoveFinalizer, CreateCanary { container }, RecordCanary(cluster::canary::State::default()),
+        RemoveFinalizer, CreateCanary { container, state }, RecordCanary(cluster::canary::State::default()),
         ResizePod { ordinal, uid }, RecordRebuild(cluster::rebuild::Stage::Off),
         RecordRebuild(cluster::rebuild::Stage::Protected), StartEmpty, RetainVolume { volume },
         RecordAborted { claim, uid, has_aborted: false }, RecordAborted { claim, uid, has_aborted: true },

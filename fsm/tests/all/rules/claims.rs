@@ -1,7 +1,7 @@
 //! Which volume claims the planners adopt, record, keep, wait for or replace.
 
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::canary::{Probe, State as Recorded, Topic};
+use rivven_fsm::cluster::canary::{Ends, Probe, State as Recorded, Topic};
 use rivven_fsm::cluster::plan::{Plan, objects, storage};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage};
 use rivven_fsm::cluster::{AutoExpand, Deletion, Object, ReclaimPolicy, Restore, Step};
@@ -237,12 +237,119 @@ fn creating_the_canary_records_it_as_the_own_one() {
             created: true,
             ..Recorded::default()
         };
-        let steps = [
-            Step::CreateCanary { container: text() },
-            Step::RecordCanary(own),
-        ];
-        assert!(case.decide().foreground().eq(&steps));
+        assert_eq!(case.decide().steps(), [creation(own)]);
     });
+}
+
+fn creation(state: Recorded) -> Step {
+    Step::CreateCanary {
+        container: text(),
+        state: state.into(),
+    }
+}
+
+fn probed(topic: Topic) -> Option<Probe> {
+    Some(Probe {
+        container: text(),
+        started_at: now(),
+        topic,
+        refusal: None,
+    })
+}
+
+#[test]
+fn only_a_pause_or_a_loss_delays_the_canary() {
+    for_all(|[has_other_step, is_paused, is_lost]| {
+        let mut case = Case::released(State::Well);
+        case.seen.recovery.canary.probe = probed(Topic::Missing);
+        case.seen.spec.paused = is_paused;
+        if has_other_step {
+            let service = (Object::ExternalService(0), Presence::Missing);
+            case.seen.objects.compared.push(service);
+        }
+        if is_lost {
+            case.seen.recovery.rebuild.stage = Stage::Lost { since: now() };
+        }
+        let decision = case.decide();
+        let creation = decision
+            .steps()
+            .iter()
+            .find(|it| it.name() == "CreateCanary");
+        assert_eq!(creation.is_some(), !is_paused && !is_lost);
+        assert!(creation.is_none_or(|it| it.policy().is_background));
+    });
+}
+
+#[test]
+fn an_earlier_volume_of_the_cluster_is_a_loss_unless_a_recovery_has_chosen_it() {
+    for_all(|[is_own, is_recovered]| {
+        let mut case = Case::released(State::Well);
+        let canary = &mut case.seen.recovery.canary;
+        canary.recorded = Recorded::of_new_volume(now());
+        (canary.recorded.created, canary.probe) = (true, probed(Topic::Missing));
+        (canary.other_topic, canary.earlier_suffix) = (Some(text()), is_own.then(String::new));
+        canary.is_recovery_requested = is_recovered;
+        let decision = case.decide();
+        let [Step::RecordCanary(state)] = decision.steps() else {
+            panic!("{decision:?}");
+        };
+        let continues = is_own && is_recovered;
+        assert_eq!((state.suffix.is_empty(), state.created), (continues, true));
+        assert_eq!(reports(&decision, Reason::RecordsGone), !continues);
+    });
+}
+
+#[test]
+fn only_its_own_id_confirms_that_the_canary_is_gone() {
+    let mut case = Case::released(State::Well);
+    let canary = &mut case.seen.recovery.canary;
+    (canary.recorded.created, canary.probe) = (true, probed(Topic::Missing));
+    canary.recorded = canary.state();
+    let decision = case.decide();
+    let id = &decision.status().unconfirmed()[0]
+        .confirmation()
+        .unwrap()
+        .id;
+    case.seen.meta.confirmed_losses = vec![text(), id.clone()];
+    let accepted = Step::RecordCanary(Recorded::of_new_volume(now()));
+    assert_eq!(case.decide().steps(), [accepted]);
+
+    case.seen.recovery.canary.recorded.lost_at = Some(now() + chrono::TimeDelta::seconds(1));
+    assert_eq!(case.decide().steps(), []);
+    case.seen.recovery.canary.recorded.lost_at = Some(now());
+    case.seen.meta.uid.push('2');
+    assert_eq!(case.decide().steps(), []);
+}
+
+#[test]
+fn an_empty_start_is_offered_unless_a_recovery_can_still_finish() {
+    for_all(|[is_requested, lacks_backup]| {
+        let mut case = Case::released(State::Absent);
+        case.seen.brokers[0].claim = None;
+        let recovery = &mut case.seen.recovery;
+        recovery.rebuild.mode = Some(Mode::OnRequest);
+        recovery.rebuild.stage = Stage::Lost { since: now() };
+        recovery.rebuild.backup_problem = lacks_backup.then(text);
+        recovery.request = is_requested.then(Default::default);
+        let is_offered = !case.decide().status().unconfirmed().is_empty();
+        assert_eq!(is_offered, !is_requested || lacks_backup);
+    });
+}
+
+#[test]
+fn an_unknown_end_of_the_canary_has_not_fallen() {
+    let recorded = Recorded {
+        created: true,
+        end: Some(7),
+        ..Recorded::default()
+    };
+    for (found, has_fallen) in [(None, false), (Some(6), true), (Some(7), false)] {
+        let ends = Ends {
+            found,
+            ..Ends::default()
+        };
+        assert_eq!(recorded.has_fallen(ends, "container"), has_fallen);
+    }
 }
 
 #[test]
@@ -261,11 +368,7 @@ fn a_new_canary_forgets_the_end_offset_of_the_deleted_one() {
         created: true,
         ..Recorded::default()
     };
-    let steps = [
-        Step::CreateCanary { container: text() },
-        Step::RecordCanary(recorded),
-    ];
-    assert_eq!(case.decide().only_foreground(), steps);
+    assert_eq!(case.decide().steps(), [creation(recorded)]);
 }
 
 #[test]

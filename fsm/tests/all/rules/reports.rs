@@ -95,7 +95,7 @@ fn deletions_get_an_event_and_routine_steps_do_not() {
         ),
         (
             Step::DeleteStatefulSet { uid: uid() }.policy(),
-            Step::CreateCanary { container: name() }.policy(),
+            Step::RecordCanary(rivven_fsm::cluster::canary::State::default()).policy(),
         ),
         (
             Step::Job(JobStep::DeleteJob {

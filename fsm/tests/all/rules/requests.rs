@@ -90,9 +90,9 @@ fn latest_becomes_only_a_tested_version_that_is_allowed_and_no_downgrade() {
             assert!(is_allowed || version == broker.recorded, "{broker:?}");
         }
     });
-    for_all(|[has_new_volume, is_allowed]| {
-        let is_safe = has_new_volume && is_allowed;
-        let version = of_first_spec(has_new_volume, is_allowed).map(|it| it.0);
+    for_all(|[has_other_workload, is_allowed]| {
+        let is_safe = !has_other_workload && is_allowed;
+        let version = of_first_spec(has_other_workload, is_allowed).map(|it| it.0);
         assert_eq!(version, is_safe.then_some(NEWEST));
     });
 }

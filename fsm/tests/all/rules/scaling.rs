@@ -158,3 +158,11 @@ fn a_cluster_without_a_leader_names_the_broker_that_is_no_voter() {
     let cause = formation::plan(&seen).cause();
     assert_contains(&format!("{cause:?}"), "broker 1 is not a voter");
 }
+
+#[test]
+fn a_rebalancing_records_at_most_sixteen_moves() {
+    let mut seen = cluster(&[State::Well; 3]);
+    (seen.membership.partitions, seen.spec.rebalance) = (on(&[&[0_u32][..]; 60]), true);
+    let decision = rivven_fsm::cluster::decide(&seen);
+    assert!(matches!(decision.steps(), [Step::RecordMoves { moves }] if moves.len() == 16));
+}

@@ -190,19 +190,19 @@ impl World for Backup {
         }
     }
 
-    fn unconfirmed(&self) -> Vec<&'static str> {
+    fn unconfirmed(&self) -> Vec<Reason> {
         let lost = self
             .observed
             .archive
             .protected
             .first()
-            .map(|_| "rivven.io/confirm-loss");
+            .map(|_| Reason::RecordsGone);
         let missed = self
             .observed
             .archive
             .missed
             .as_ref()
-            .map(|_| "rivven.io/confirm-gaps");
+            .map(|_| Reason::RecordsNotSaved);
         lost.into_iter().chain(missed).collect()
     }
 

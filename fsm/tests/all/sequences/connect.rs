@@ -439,13 +439,13 @@ impl World for Connect {
         }
     }
 
-    fn unconfirmed(&self) -> Vec<&'static str> {
+    fn unconfirmed(&self) -> Vec<Reason> {
         self.workers
             .o
             .warnings
             .undelivered
             .iter()
-            .map(|_| "rivven.io/undelivered")
+            .map(|_| Reason::UndeliveredRecordsDeleted)
             .chain(
                 self.workers
                     .o
@@ -453,7 +453,7 @@ impl World for Connect {
                     .abandoned_slots
                     .ids
                     .iter()
-                    .map(|_| rivven_fsm::status::Confirmation::SLOTS),
+                    .map(|_| Reason::ReplicationSlotKept),
             )
             .filter(|_| !self.is_orphaning)
             .collect()

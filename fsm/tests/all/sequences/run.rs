@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chrono::TimeDelta;
 use rivven_fsm::reconcile::{Decision, Guard, Meta, ReconcileStep};
-use rivven_fsm::status::{ConditionType, Reason, Status};
+use rivven_fsm::status::{ConditionType, Reason, Record, Status};
 use rivven_fsm::{Kind, Phase};
 
 use super::catalog::Property::{self, Convergence, HonestStatus, LegalTransitions};
@@ -113,6 +113,7 @@ impl<W: World> Run<W> {
     pub fn new(only: Option<Property>, trace: Option<Vec<String>>) -> Self {
         let meta = Meta {
             missing_cluster: Some("RivvenCluster default/c does not exist".to_owned()),
+            record_ids: Record::ALL.map(|it| (it, format!("{it:?}"))).into(),
             ..crate::common::decide::meta(now())
         };
         Self {

@@ -1,7 +1,7 @@
 //! The properties of the status that hold for all kinds.
 
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::status::{ConditionType, Finding, Status};
+use rivven_fsm::status::{ConditionType, Finding, Reason, Status};
 
 use super::catalog::Property::{AnyOrder, LossesStayVisible, NothingHidden};
 use super::run::Checks;
@@ -17,16 +17,10 @@ pub fn check_order<S>(decision: &Decision<S>, checks: &mut Checks) {
 }
 
 /// `unconfirmed` is what the world knows to be lost, whatever the operator has found.
-pub fn check_losses(unconfirmed: &[&str], status: &Status, checks: &mut Checks) {
-    for annotation in unconfirmed {
-        let mut listed = status
-            .unconfirmed()
-            .iter()
-            .filter_map(Finding::confirmation);
-        checks.require(
-            LossesStayVisible,
-            listed.any(|it| it.annotation == *annotation),
-        );
+pub fn check_losses(unconfirmed: &[Reason], status: &Status, checks: &mut Checks) {
+    for reason in unconfirmed {
+        let mut listed = status.unconfirmed().iter();
+        checks.require(LossesStayVisible, listed.any(|it| it.reason() == *reason));
     }
 }
 
@@ -63,13 +57,9 @@ fn has_condition_with_command(finding: &Finding, status: &Status) -> bool {
     };
     let has_own_condition =
         with_reason().any(|it| it.needs_attention() && it.kind != ConditionType::Ready);
-    let assignment = finding.confirmation().and_then(|it| {
-        Some(format!(
-            "{}={}",
-            it.annotation,
-            rivven_fsm::shell::word(it.id.as_ref()?)
-        ))
-    });
+    let assignment = finding
+        .confirmation()
+        .map(|it| format!("{}={}", it.annotation, rivven_fsm::shell::word(&it.id)));
     let names_id = assignment.is_none_or(|text| with_reason().any(|it| it.message.contains(&text)));
     has_own_condition && names_id
 }

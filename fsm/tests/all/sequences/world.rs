@@ -57,8 +57,8 @@ pub trait World: Clone + 'static {
     /// Checks a step against the true state, which the operator may not see, and carries it out.
     fn execute(&mut self, step: &Self::Step, checks: &mut Checks);
 
-    /// Returns the annotations with which a person has yet to confirm a loss.
-    fn unconfirmed(&self) -> Vec<&'static str> {
+    /// Returns the reasons of the losses that a person has yet to confirm.
+    fn unconfirmed(&self) -> Vec<rivven_fsm::status::Reason> {
         Vec::new()
     }
 

@@ -118,13 +118,13 @@ fn check(o: &Observation, canary: &Canary) {
         Vec::new(),
         recorded.created || probe.is_some_and(|probe| probe.topic == Topic::Found),
     );
-    for step in &d.only_foreground() {
-        match step {
-            Step::CreateCanary { .. } => {
-                holds(!gone, "no new canary hides a loss");
-                exists = true;
-            }
-            Step::RecordCanary(state) => holds(
+    for step in d.steps() {
+        if matches!(step, Step::CreateCanary { .. }) {
+            holds(!gone, "no new canary hides a loss");
+            exists = true;
+        }
+        match step.canary() {
+            Some(state) => holds(
                 (
                     state.created,
                     state.lost_at.is_some(),
@@ -132,7 +132,7 @@ fn check(o: &Observation, canary: &Canary) {
                 ) == (exists, gone, refuses),
                 "what is recorded is true",
             ),
-            other => others.push(other.clone()),
+            None => others.push(step.clone()),
         }
     }
     let mut plain = o.clone();

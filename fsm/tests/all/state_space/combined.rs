@@ -138,21 +138,17 @@ fn check(o: &Observation, d: &Decision<Step>, plain: &[Step]) {
         );
         let records = |step: &Step| matches!(step, Step::RecordCanary(it) if it.lost_at.is_some());
         holds(
-            !gone || o.spec.paused || d.only_foreground().first().is_some_and(records),
+            !gone || o.spec.paused || d.steps().first().is_some_and(records),
             "a loss is recorded before any other step",
         );
     }
     let is_canary =
         |step: &&Step| matches!(step, Step::CreateCanary { .. } | Step::RecordCanary(_));
     holds(
-        refuses
-            || d.only_foreground()
-                .iter()
-                .filter(|step| !is_canary(step))
-                .eq(plain),
+        refuses || d.steps().iter().filter(|step| !is_canary(step)).eq(plain),
         "only a refused write changes the other steps",
     );
-    for step in &d.only_foreground() {
+    for step in d.steps() {
         holds(
             !(at_risk && step.stops(0)),
             "a deleted claim keeps its broker",
@@ -165,7 +161,7 @@ fn check(o: &Observation, d: &Decision<Step>, plain: &[Step]) {
             "a broker that serves stops only in a window",
         );
         let is_safe = match step {
-            Step::CreateCanary { .. } => !gone && !refuses && plain.is_empty(),
+            Step::CreateCanary { .. } => !gone && !refuses && !rebuild.stage.lacks_volume(),
             Step::RecordCanary(state) => state.lost_at.is_some() == gone,
             Step::CreateVolume if rebuild.stage == Stage::Off => {
                 o.claim(0).is_none() && o.objects.stateful_set.is_none()
@@ -229,7 +225,7 @@ fn canary_rebuild_and_operations_are_safe_together() {
                         next(&o, now())
                     };
                     check(&o, &decision, plain);
-                    steps.extend(decision.only_foreground().iter().map(Step::name));
+                    steps.extend(decision.steps().iter().map(Step::name));
                     visited += 1;
                 }
             }

@@ -13,7 +13,6 @@ use rivven_fsm::cluster::{Object, Observation, Step};
 use rivven_fsm::facts::{Answer, Claim, Membership, Pod, Presence};
 use rivven_fsm::status::Reason;
 
-use crate::common::decide::Foreground;
 use crate::common::{State, WANTED, broker, claim, cluster, knows, next, now, pod, standalone};
 
 #[derive(Clone, Debug)]
@@ -159,7 +158,7 @@ impl World {
             world.seen.meta.last_phase = phase;
             after.push(world.clone());
         }
-        for step in decision.foreground() {
+        for step in decision.steps() {
             world.execute(step);
             after.push(world.clone());
         }
@@ -179,7 +178,10 @@ impl World {
         self.is_set_new |= *step == Step::Apply(Object::StatefulSet);
         effects::apply(&mut self.seen, step);
         match step {
-            Step::CreateCanary { .. } => self.has_canary = true,
+            Step::CreateCanary { state, .. } => {
+                self.has_canary = true;
+                self.seen.recovery.canary.recorded.clone_from(state);
+            }
             Step::RecordCanary(state) => self.seen.recovery.canary.recorded = state.clone(),
             // A pod that follows a stop is not the first.
             Step::Scale { .. } => self.is_set_new = false,

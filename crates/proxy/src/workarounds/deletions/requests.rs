@@ -4,7 +4,8 @@
 //! the operator notices, so the operator names these *managed* topics in advance.
 //!
 //! The operator sends the list as the setting `rivven.managed.topics` of its canary topic. `takesManagedTopics` in
-//! `/health` is always true, and tells the operator to do so.
+//! `/health` is always true, and tells the operator to do so. That request also names the current canary, which only the
+//! operator may delete: a broker that restarts without it seems to have lost its volume.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -19,6 +20,7 @@ use rivven_protocol::{Request, Response};
 
 use super::store::{Start, Starts, Store};
 use crate::budget::Budget;
+use crate::frames::error;
 use crate::upstream::Upstream;
 use crate::workarounds::clock::now;
 use crate::workarounds::peer::Peer;
@@ -45,6 +47,8 @@ pub(crate) struct Deletions {
     pub(super) pages: Budget,
     /// `None` until the operator has sent the list. A saved one could be outdated.
     managed: Mutex<Option<HashSet<String>>>,
+    /// `None` until the operator has named its canary topic. Until then, each canary may be the current one.
+    canary: Mutex<Option<String>>,
 }
 
 impl Deletions {
@@ -53,6 +57,7 @@ impl Deletions {
             store: Store::load(folder),
             pages: Budget::in_proxy(),
             managed: Mutex::default(),
+            canary: Mutex::default(),
         }
     }
 
@@ -98,6 +103,11 @@ impl Deletions {
         peer: Peer,
         broker: &mut Upstream,
     ) -> Result<Response> {
+        if peer != Peer::Operator && self.may_be_current_canary(topic) {
+            return Ok(error(format!(
+                "INVALID_REQUEST: the operator needs the topic {topic} to notice a lost volume: leave it out"
+            )));
+        }
         let awaits_list = self.managed.lock().is_none();
         let awaits_list = awaits_list && has_operator(broker).await?;
         let ends = ends(topic, broker).await?;
@@ -121,6 +131,17 @@ impl Deletions {
         });
         self.store.save().await;
         Ok(answer)
+    }
+
+    fn may_be_current_canary(&self, topic: &str) -> bool {
+        canary::is_reserved(topic) && self.canary.lock().as_ref().is_none_or(|it| it == topic)
+    }
+
+    /// For a topic that the operator creates or configures.
+    pub(crate) fn note_canary(&self, topic: &str) {
+        if canary::is_reserved(topic) {
+            *self.canary.lock() = Some(topic.to_owned());
+        }
     }
 
     /// Takes the operator's list, which decides the deletions that have waited for it.

@@ -159,8 +159,7 @@ impl Operator {
     }
 
     pub(crate) async fn confirm_loss(&self) {
-        self.world
-            .annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+        self.world.confirm(CLUSTERS, "x", "RecordsLost");
         self.reports("AsWanted").await;
     }
 }

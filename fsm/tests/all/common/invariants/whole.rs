@@ -30,6 +30,10 @@ pub fn whole_decision_holds(
         );
     }
     hold!(!status.message().is_empty(), "no message");
+    hold!(
+        status.plan().len() <= 4 * seen.brokers.len() + 4,
+        "the forecast repeats a step"
+    );
     permissions_hold(observed, decision)?;
     let disruptive = decision
         .foreground()
@@ -66,6 +70,12 @@ pub fn whole_decision_holds(
         records_stay(seen, step)?;
         step_holds(observed, step)?;
     }
+    let mut steps = decision.steps().iter();
+    hold!(
+        !steps.any(|it| matches!(it, Step::CreateCanary { .. }))
+            || seen.broker(0).is_some_and(|it| !it.is_unavailable()),
+        "a canary on a broker that is down"
+    );
     Ok(())
 }
 
@@ -90,12 +100,6 @@ fn step_holds(observed: &Observation, step: &Step) -> Result<(), String> {
             .broker(0)
             .is_some_and(|it| matches!(it.answer, Answer::Missing { .. }));
     match step {
-        Step::CreateCanary { .. } => {
-            hold!(
-                seen.broker(0).is_some_and(|it| !it.is_unavailable()),
-                "a canary on a broker that is down"
-            );
-        }
         Step::RecordCanary(state) => hold!(
             observed.recovery.canary.recorded != *state,
             "recorded as it is"
@@ -103,6 +107,10 @@ fn step_holds(observed: &Observation, step: &Step) -> Result<(), String> {
         Step::RecordRebuild(stage) => hold!(
             *stage != rebuild.stage || rebuild.requested,
             "recorded as it is"
+        ),
+        Step::StartEmpty => hold!(
+            rebuild.stage.lacks_volume() && !observed.meta.confirmed_losses.is_empty(),
+            "an empty start that nobody has confirmed"
         ),
         Step::CreateVolume if observed.recovery.restore.is_none() => hold!(
             rebuild.mode.is_some()

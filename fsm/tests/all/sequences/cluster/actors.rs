@@ -198,6 +198,8 @@ impl Cluster {
         let obstacles = self.obstacles;
         if obstacles.lack_image(template.check) {
             Some(waiting("PodInitializing"))
+        } else if self.refuses_blank_disk() {
+            Some(waiting(super::losses::BLANK))
         } else if obstacles.lack_image(template.proxy) || obstacles.lack_version(&template) {
             Some(waiting("ImagePullBackOff"))
         } else if obstacles.lack_secret(&template) {

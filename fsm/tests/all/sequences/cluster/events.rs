@@ -124,6 +124,8 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
             (process.members, process.volume, w.is_damaged) = (None, Volume::Empty, true);
         }
     },
+    "the disk comes back blank" => w.blank_disk(),
+    "an empty start is confirmed" => w.confirm_empty_start(),
     "volume {n} names foreign members" => if w.process(n).members.is_some() {
         w.processes[n as usize].volume = Volume::OfAnotherCluster;
     },

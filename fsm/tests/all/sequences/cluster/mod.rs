@@ -5,6 +5,7 @@ mod choice;
 mod csi;
 mod disk;
 mod events;
+mod losses;
 mod network;
 mod node;
 mod observe;
@@ -202,12 +203,17 @@ impl World for Cluster {
             is_storage_broken: false,
             disk: Disk::default(),
             is_damaged: false,
+            losses: losses::Losses::default(),
             pods_created: 0,
         }
     }
 
     fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
         self.objects.meta.clone_from(meta);
+        self.objects
+            .meta
+            .confirmed_losses
+            .clone_from(&self.losses.confirmed);
         let seen = self.observe(checks);
         let decision = if checks.forecast {
             decide(&seen)
@@ -233,6 +239,7 @@ impl World for Cluster {
             checks.require(Invariants, violation.is_none());
             checks.detail.extend(violation);
         }
+        self.note_offer(decision.status());
         self.check_refusal(decision.status(), checks);
         self.check_waiting(&decision, checks);
         self.check_status(&decision, checks);
@@ -310,16 +317,15 @@ impl World for Cluster {
                 let named = claim(0, true, false);
                 (it.name, it.uid) = (named.name, named.uid);
             }),
-            Step::ReleaseVolume { .. } | Step::CreateCanary { .. } => {
-                self.processes[0].volume = Volume::WithCanary;
-            }
+            Step::ReleaseVolume { .. } => self.processes[0].volume = Volume::WithCanary,
+            Step::StartEmpty => self.start_empty(checks),
             Step::RetainVolume { .. } => self.processes[0].node.is_volume_retained = true,
             Step::RecordCanary(state) => self.objects.recovery.canary.recorded = state.clone(),
             _ => {}
         }
     }
 
-    fn unconfirmed(&self) -> Vec<&'static str> {
+    fn unconfirmed(&self) -> Vec<Reason> {
         let seen = &self.objects;
         let is_gone = self.objects.recovery.canary.state().lost_at.is_some() && !self.is_deleted();
         let losses = [
@@ -328,21 +334,18 @@ impl World for Cluster {
                 .tls
                 .ca_replaced_at
                 .filter(|_| !self.is_deleted())
-                .map(|_| status::Confirmation::CA_REPLACED),
-            is_gone.then_some("rivven.io/canary"),
-            seen.recovery
-                .losses
-                .first()
-                .map(|_| "rivven.io/records-lost"),
+                .map(|_| Reason::CaReplaced),
+            is_gone.then_some(Reason::RecordsGone),
+            seen.recovery.losses.first().map(|_| Reason::RecordsLost),
             seen.recovery
                 .incomplete_restore
                 .as_ref()
-                .map(|_| "rivven.io/restored"),
+                .map(|_| Reason::RestoreIncomplete),
             seen.storage
                 .check
                 .damaged
                 .as_ref()
-                .map(|_| "rivven.io/confirm-damage"),
+                .map(|_| Reason::VolumeDamaged),
         ];
         losses.into_iter().flatten().collect()
     }
@@ -417,7 +420,12 @@ impl World for Cluster {
             self.spec.candidate.forced_version = Some(self.requested().version.clone());
         }
         self.objects.spec.adopt_volumes |= says(StaleVolume);
-        self.objects.recovery.rebuild.requested |= says(VolumeLost);
+        // No rebuild replaces a claim that still exists.
+        if self.objects.recovery.rebuild.is_blank {
+            self.confirm_empty_start();
+        } else {
+            self.objects.recovery.rebuild.requested |= says(VolumeLost);
+        }
         for n in 0..BROKERS {
             let must_stop = says(VolumeClaimDeleted)
                 && self.objects.claim(n).is_some_and(|it| it.deleting)
@@ -443,6 +451,7 @@ impl World for Cluster {
             || is_restored(self) != is_restored(before)
             || has_service(self) != has_service(before)
             || self.spec != before.spec
+            || self.losses.confirmed != before.losses.confirmed
             || self.restart_request != before.restart_request
             || self.history != before.history
             || self.objects.recovery.canary.recorded != before.objects.recovery.canary.recorded
@@ -487,6 +496,12 @@ impl World for Cluster {
 impl Cluster {
     fn execute_in_background(&mut self, step: &Step, checks: &mut Checks) {
         match step {
+            Step::CreateCanary { state, .. } => {
+                self.check_step(step, checks);
+                effects::apply(&mut self.objects, step);
+                self.processes[0].volume = Volume::WithCanary;
+                self.objects.recovery.canary.recorded.clone_from(state);
+            }
             Step::RecordLosses { losses } => {
                 self.objects.recovery.losses.extend_from_slice(losses);
                 self.objects

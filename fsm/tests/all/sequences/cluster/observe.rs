@@ -42,6 +42,7 @@ impl Cluster {
         self.observe_network(checks);
         self.compare_objects();
         self.observe_disk();
+        self.observe_blank_disk();
         self.observe_operations();
         self.observe_node();
         self.observe_tls();

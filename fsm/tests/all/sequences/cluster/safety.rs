@@ -199,10 +199,12 @@ impl Cluster {
                     checks.require(RecordsStay, in_sync.contains(&it.to));
                 }
             }
-            Step::CreateVolume => checks.require(
-                RecordsStay,
-                seen.claim(0).is_none() && !self.objects.recovery.rebuild.backup_running,
-            ),
+            Step::CreateVolume => {
+                // An empty volume does not read the archive.
+                let meets_backup =
+                    seen.recovery.restore.is_some() && self.objects.recovery.rebuild.backup_running;
+                checks.require(RecordsStay, seen.claim(0).is_none() && !meets_backup);
+            }
             Step::ReleaseVolume { .. } => {
                 checks.require(RecordsStay, self.process(0).volume == Volume::Restored);
             }

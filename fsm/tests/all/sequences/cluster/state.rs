@@ -8,6 +8,7 @@ use rivven_fsm::facts::{Claim, Container, Pod, Presence};
 
 use super::csi::Expansion;
 use super::disk::Disk;
+use super::losses::Losses;
 use super::network::Access;
 use super::restarts::RestartRequest;
 use super::spec::{History, Obstacles, Spec, Template};
@@ -108,6 +109,7 @@ pub struct Cluster {
     pub disk: Disk,
     /// A fault has destroyed a volume.
     pub is_damaged: bool,
+    pub losses: Losses,
     pub pods_created: u32,
     /// The bytes that each broker has written.
     pub written: u64,

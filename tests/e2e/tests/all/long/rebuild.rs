@@ -359,7 +359,7 @@ mod benchmark {
         let rehearsed = place
             .shell(
                 "
-        kubectl annotate rivvencluster x rivven.io/records-lost-
+        kubectl rivven confirm cluster/x RecordsLost
         kubectl rivven backup quickstart
         kubectl rivven rehearse x --timeout 6m
         kubectl wait rivvenbackup/quickstart --timeout=3m --for=jsonpath={.status.lastRehearsal}

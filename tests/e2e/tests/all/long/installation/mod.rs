@@ -180,7 +180,7 @@ impl Installation<'_> {
             if let Some(producer) = &self.producer {
                 producer.note_losses(self.place).await?;
             }
-            let acknowledge = "kubectl annotate rivvencluster x rivven.io/records-lost-";
+            let acknowledge = "kubectl rivven confirm cluster/x RecordsLost";
             self.place.shell(acknowledge).await?;
         }
         self.report("recovered");

@@ -226,7 +226,7 @@ impl Soak {
         self.check("the rebuild").await?;
 
         place
-            .shell("kubectl annotate rivvencluster x rivven.io/records-lost-")
+            .shell("kubectl rivven confirm cluster/x RecordsLost")
             .await?;
         let prunes = "kubectl get cronjob rivven-backup-x -o jsonpath={..args} | grep -q keep-last";
         wait::until("a schedule that prunes again", || async {

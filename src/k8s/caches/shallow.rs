@@ -23,6 +23,8 @@ const LEVELS: usize = 120;
 
 /// A spec that takes more memory than this is malformed. It is enough for about 300 connectors.
 const MAX_BYTES: usize = 512 * 1024;
+/// What a field of a status may take if the whole status is too large.
+const MAX_STATUS_FIELD_BYTES: usize = 8 * 1024;
 
 /// The metadata fields that the operator reads. It reads no owner, and only the label of a rehearsal.
 const KEPT_METADATA: [&str; 9] = [
@@ -87,8 +89,7 @@ impl Shallow {
             }
         }
         if memory_of(&self.0["status"]) > MAX_BYTES {
-            // The next reconcile rewrites it.
-            self.0["status"] = json!({ "phase": self.0["status"]["phase"] });
+            shorten_status(&mut self.0["status"]);
         }
         if memory_of(&self.0["spec"]) <= MAX_BYTES {
             return Ok(());
@@ -289,6 +290,19 @@ fn deepest(object: &Value) -> String {
         }
     }
     path
+}
+
+/// The next reconcile rewrites the status, but removes only the fields that it has seen. So each list keeps an item.
+fn shorten_status(status: &mut Value) {
+    let Some(fields) = status.as_object_mut() else {
+        return;
+    };
+    fields.retain(|_, field| {
+        if let Value::Array(items) = field {
+            items.truncate(1);
+        }
+        memory_of(field) <= MAX_STATUS_FIELD_BYTES
+    });
 }
 
 #[cfg(test)]

@@ -202,9 +202,10 @@ fn settle(observed: &mut Observation, revision: &str) {
             records: 0,
         });
     }
+    let mut revision = revision.to_owned();
     let set = observed.objects.stateful_set.as_mut().map(|set| {
-        set.update_revision
-            .get_or_insert_with(|| revision.to_owned());
+        // A new pod of any other revision would be restarted again and again.
+        revision = set.update_revision.get_or_insert(revision.clone()).clone();
         (if set.deleting { 0 } else { set.replicas }, set.claim_bytes)
     });
     if observed
@@ -223,7 +224,7 @@ fn settle(observed: &mut Observation, revision: &str) {
         .brokers
         .extend((next..set.unwrap_or_default().0).map(Broker::unseen));
     for broker in &mut observed.brokers {
-        settle_broker(broker, set, revision, observed.meta.now);
+        settle_broker(broker, set, &revision, observed.meta.now);
     }
     answer(observed);
     observed.brokers.retain(|broker| {

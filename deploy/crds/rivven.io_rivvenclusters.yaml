@@ -920,11 +920,12 @@ spec:
                     description: Require authentication.
                     type: boolean
                   mechanism:
-                    description: "How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`. `token` is refused: the brokers' protocol cannot carry one."
+                    description: "How clients authenticate. Default: `scram`. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`. `token` is refused: the brokers' protocol cannot carry one."
                     enum:
                     - mtls
                     - scram
                     - token
+                    - null
                     nullable: true
                     type: string
                   mode:
@@ -933,6 +934,7 @@ spec:
                     - Enforce
                     - Audit
                     - AuditRules
+                    - null
                     nullable: true
                     type: string
                   rbac:
@@ -987,8 +989,6 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: auth.enabled needs a mechanism
-                  rule: "!has(self.enabled) || !self.enabled || has(self.mechanism)"
                 - message: auth.mechanism token needs tokenSecretName
                   rule: "!has(self.mechanism) || self.mechanism != 'token' || has(self.tokenSecretName)"
                 - message: "auth.rbac needs auth.enabled: rules apply to authenticated clients"
@@ -1178,8 +1178,8 @@ spec:
                   Access for clients outside the Kubernetes cluster. Each broker gets a Service
                   `rivven-{name}-{ordinal}-ext`, for the client port only. Configure clients with
                   the addresses in `status.brokers[].external`. The Services lead to the brokers only
-                  if the spec has logins, client certificates, `loadBalancerSourceRanges`,
-                  `networkPolicy.clientsFrom` or `withoutLogin`.
+                  if the spec has logins, client certificates, `loadBalancerSourceRanges` or
+                  `withoutLogin`.
                 nullable: true
                 properties:
                   annotations:
@@ -2131,6 +2131,7 @@ spec:
                     - ManagedTopics
                     - AllTopics
                     - Never
+                    - null
                     nullable: true
                     type: string
                   rebuild:
@@ -2154,7 +2155,8 @@ spec:
                         description: >-
                           Seconds before an automatic rebuild starts, during which you can pause the
                           cluster. The default is 60 for a claim that is gone, and 900 for `onNodeLoss`, which
-                          is longer than a reboot. The value 60 counts as the default.
+                          is longer than a reboot. On a cluster without the annotation
+                          `rivven.io/new-defaults`, the value 60 counts as the default.
                         format: uint32
                         maximum: 86400.0
                         minimum: 5.0
@@ -2655,10 +2657,8 @@ spec:
                       description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: >-
-                        The ID to set in the annotation. If there is no ID, confirm by deleting the
-                        annotation.
-                      nullable: true
+                      default: ""
+                      description: The ID that the annotation must name.
                       type: string
                     message:
                       description: Human-readable description of what is confirmed.
@@ -2694,6 +2694,7 @@ spec:
                 - Upgrading
                 - Degraded
                 - Terminating
+                - null
                 nullable: true
                 type: string
               plan:

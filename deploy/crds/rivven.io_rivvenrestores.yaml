@@ -1315,10 +1315,8 @@ spec:
                       description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: >-
-                        The ID to set in the annotation. If there is no ID, confirm by deleting the
-                        annotation.
-                      nullable: true
+                      default: ""
+                      description: The ID that the annotation must name.
                       type: string
                     message:
                       description: Human-readable description of what is confirmed.
@@ -1367,6 +1365,7 @@ spec:
                 - Upgrading
                 - Degraded
                 - Terminating
+                - null
                 nullable: true
                 type: string
               progress:

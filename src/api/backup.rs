@@ -214,7 +214,8 @@ pub struct Rebuild {
     #[serde(default)]
     pub mode: RebuildMode,
     /// Seconds before an automatic rebuild starts, during which you can pause the cluster. The default is 60 for a claim
-    /// that is gone, and 900 for `onNodeLoss`, which is longer than a reboot. The value 60 counts as the default.
+    /// that is gone, and 900 for `onNodeLoss`, which is longer than a reboot. On a cluster without the annotation
+    /// `rivven.io/new-defaults`, the value 60 counts as the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 5, max = 86_400))]
     pub delay_seconds: Option<u32>,
@@ -229,21 +230,24 @@ impl Rebuild {
     const DELAY: Duration = Duration::from_mins(1);
     const NODE_LOSS_DELAY: Duration = Duration::from_mins(15);
 
-    /// Stored objects have 60 from a default of the CRD, which cannot be told from a choice.
-    pub(crate) fn chosen_delay(&self) -> Option<Duration> {
+    /// An older cluster has 60 from a default of the CRD, which cannot be told from a choice.
+    pub(crate) fn chosen_delay(&self, is_new_cluster: bool) -> Option<Duration> {
         let delay = Duration::from_secs(self.delay_seconds?.into());
-        (delay != Self::DELAY).then_some(delay)
+        (is_new_cluster || delay != Self::DELAY).then_some(delay)
     }
 
     /// The delay after which a missing claim is rebuilt without a request.
     pub(crate) fn automatic_delay(&self) -> Option<Duration> {
-        (self.mode == RebuildMode::Automatic).then(|| self.chosen_delay().unwrap_or(Self::DELAY))
+        let seconds = self.delay_seconds.map(|it| Duration::from_secs(it.into()));
+        (self.mode == RebuildMode::Automatic).then(|| seconds.unwrap_or(Self::DELAY))
     }
 
     /// The delay after which the volume of a dead node is rebuilt.
-    pub(crate) fn node_loss_delay(&self) -> Option<Duration> {
-        self.on_node_loss
-            .then(|| self.chosen_delay().unwrap_or(Self::NODE_LOSS_DELAY))
+    pub(crate) fn node_loss_delay(&self, is_new_cluster: bool) -> Option<Duration> {
+        self.on_node_loss.then(|| {
+            self.chosen_delay(is_new_cluster)
+                .unwrap_or(Self::NODE_LOSS_DELAY)
+        })
     }
 }
 

@@ -216,8 +216,8 @@ pub struct RivvenClusterSpec {
     pub ip_family_policy: Option<IpFamilyPolicy>,
     /// Access for clients outside the Kubernetes cluster. Each broker gets a Service `rivven-{name}-{ordinal}-ext`, for
     /// the client port only. Configure clients with the addresses in `status.brokers[].external`. The Services lead to
-    /// the brokers only if the spec has logins, client certificates, `loadBalancerSourceRanges`,
-    /// `networkPolicy.clientsFrom` or `withoutLogin`.
+    /// the brokers only if the spec has logins, client certificates, `loadBalancerSourceRanges` or
+    /// `withoutLogin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_access: Option<ExternalAccessSpec>,
     /// Ingress for the HTTP API and the dashboard. The Ingress controller's namespace must be in

@@ -40,6 +40,7 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
             .and_then(|schema| schema.open_api_v3_schema.as_mut())
         {
             visit(schema, add_bounds);
+            visit(schema, allow_null);
             visit(schema, join_lines);
             default_status(schema);
         }
@@ -75,6 +76,16 @@ fn add_bounds(schema: &mut JSONSchemaProps) {
     if let Some((minimum, maximum)) = bounds {
         schema.minimum.get_or_insert(minimum);
         schema.maximum.get_or_insert(maximum);
+    }
+}
+
+/// An empty value in a template gives `null`, which an optional enum accepts only if it lists it.
+fn allow_null(schema: &mut JSONSchemaProps) {
+    let null = JSON(serde_json::Value::Null);
+    if let (Some(true), Some(values)) = (schema.nullable, &mut schema.enum_)
+        && !values.contains(&null)
+    {
+        values.push(null);
     }
 }
 

@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use rivven_fsm::retention::{KeptTopics, LARGEST_SEGMENT, Scope};
 
 use super::cluster::{BrokerConfig, DeleteExpired, RivvenCluster, RivvenClusterSpec};
-use super::security::AuthSpec;
+use super::security::{AuthMechanism, AuthSpec};
 use crate::annotations::{self, Annotation, Annotations, Json};
 
 pub(crate) const KEPT_TOPICS: Annotation<Json<KeptTopics>> = annotations::KEPT_TOPICS.holding();
@@ -18,11 +18,9 @@ impl RivvenCluster {
         self.annotations().load(annotations::NEW_DEFAULTS)
     }
 
-    /// Returns the requested `auth` with the default of `rbac.enabled`.
+    /// Returns the requested `auth` with the defaults of `mechanism` and `rbac.enabled`.
     pub fn auth(&self) -> AuthSpec {
-        self.spec
-            .auth
-            .with_rules_by_default(self.has_new_defaults())
+        self.spec.auth.with_defaults(self.has_new_defaults())
     }
 
     /// Returns the topics whose expired records are deleted under `spec`, which is the requested or the accepted one.
@@ -49,12 +47,18 @@ impl RivvenCluster {
 }
 
 impl AuthSpec {
-    /// Returns these settings with `rbac.enabled` true or unset. An explicit false is left out, as in the accepted
-    /// specs that earlier releases have recorded.
+    /// Returns these settings with a mechanism for logins, and with `rbac.enabled` true or unset. An explicit false is
+    /// left out, as in the accepted specs that earlier releases have recorded.
     #[must_use]
-    pub fn with_rules_by_default(&self, is_default: bool) -> Self {
+    pub fn with_defaults(&self, has_rules_by_default: bool) -> Self {
         let mut auth = self.clone();
-        let has_rules = self.rbac.enabled.unwrap_or(is_default && self.enabled);
+        let has_rules = self
+            .rbac
+            .enabled
+            .unwrap_or(has_rules_by_default && self.enabled);
+        auth.mechanism = self
+            .mechanism
+            .or(self.enabled.then_some(AuthMechanism::Scram));
         auth.rbac.enabled = has_rules.then_some(true);
         auth
     }

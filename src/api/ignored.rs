@@ -86,7 +86,9 @@ impl IgnoredSettings for RivvenCluster {
         let metrics = &spec.metrics;
         let budget = spec.pod_disruption_budget.unwrap_or_default();
         let has_unused_delay = spec.storage.rebuild.as_ref().is_some_and(|it| {
-            it.chosen_delay().is_some() && it.mode == RebuildMode::OnRequest && !it.on_node_loss
+            it.chosen_delay(self.has_new_defaults()).is_some()
+                && it.mode == RebuildMode::OnRequest
+                && !it.on_node_loss
         });
         let of_spec = [
             advice_unless("metrics.enabled", metrics.enabled, metrics),

@@ -75,10 +75,6 @@ impl Reach {
         };
         spec.network_policy.clone_from(newer);
         reach.apply_to(spec);
-        // `clientsFrom` would open the Services. A blocked spec has none, so its clients are allowed namespaces.
-        if reach.is_blocked && spec.network_policy.clients_from.take().is_some() {
-            spec.allowed_namespaces = reach.clients.into_iter().flatten().collect();
-        }
     }
 
     /// Changes a spec so that it gives this access, except that it may not block the external Services.
@@ -126,11 +122,10 @@ impl ExternalAccessSpec {
 
 impl RivvenClusterSpec {
     /// Returns what stands between outside clients and brokers that require no login, unless the spec says who may
-    /// connect without one.
+    /// connect without one. The NetworkPolicy does not count, because many network plugins enforce none.
     pub fn exposure(&self) -> Option<Exposure> {
-        let (external, policy) = (self.external_access.as_ref()?, &self.network_policy);
-        let has_listed_clients = policy.enabled && policy.clients_from.is_some();
-        if self.authenticates_clients() || has_listed_clients || external.without_login {
+        let external = self.external_access.as_ref()?;
+        if self.authenticates_clients() || external.without_login {
             None
         } else if self.auth.enabled || external.restricts_addresses() {
             Some(Exposure::Outside)
@@ -168,7 +163,7 @@ impl RivvenCluster {
         let has_rules = |it: &Self| {
             it.spec
                 .auth
-                .with_rules_by_default(before.has_new_defaults())
+                .with_defaults(before.has_new_defaults())
                 .enforces_rules()
         };
         let ends = |check: &dyn Fn(&Self) -> bool| check(before) && !check(self);

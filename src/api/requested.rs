@@ -212,10 +212,6 @@ impl RivvenClusterSpec {
         let auth = &self.auth;
         let missing = [
             (
-                auth.enabled && auth.mechanism.is_none(),
-                "auth.enabled: needs auth.mechanism",
-            ),
-            (
                 auth.mechanism == Some(AuthMechanism::Token) && auth.token_secret_name.is_none(),
                 "auth.mechanism: token needs auth.tokenSecretName",
             ),

@@ -159,7 +159,6 @@ defaults! {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("!has(self.enabled) || !self.enabled || has(self.mechanism)").message("auth.enabled needs a mechanism"),
     validation = Rule::new("!has(self.mechanism) || self.mechanism != 'token' || has(self.tokenSecretName)").message("auth.mechanism token needs tokenSecretName"),
     validation = Rule::new("!has(self.rbac) || !has(self.rbac.enabled) || !self.rbac.enabled || (has(self.enabled) && self.enabled)").message("auth.rbac needs auth.enabled: rules apply to authenticated clients")
 )]
@@ -167,7 +166,7 @@ pub struct AuthSpec {
     /// Require authentication.
     #[serde(default)]
     pub enabled: bool,
-    /// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
+    /// How clients authenticate. Default: `scram`. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
     /// `token` is refused: the brokers' protocol cannot carry one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<AuthMechanism>,
@@ -203,9 +202,9 @@ impl AuthSpec {
     /// Mutual TLS without rules needs no logins: every certificate may do everything.
     pub(crate) fn needs_logins(&self) -> bool {
         let needs_logins = match self.mechanism {
-            Some(AuthMechanism::Scram) => true,
+            Some(AuthMechanism::Scram) | None => true,
             Some(AuthMechanism::Mtls) => self.has_rules(),
-            Some(AuthMechanism::Token) | None => false,
+            Some(AuthMechanism::Token) => false,
         };
         self.enabled && needs_logins
     }
@@ -237,7 +236,7 @@ pub enum AuthMode {
     AuditRules,
 }
 
-/// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
+/// How clients authenticate. Default: `scram`. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
 /// `token` is refused: the brokers' protocol cannot carry one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

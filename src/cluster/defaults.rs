@@ -12,7 +12,7 @@ pub(super) fn set_rules(requested: &mut Revision, accepted: Option<&Revision>, i
     let can_be_enforced = spec.proxy_can_protect(requested.capabilities())
         || spec.auth.rbac.config_map_name.is_some()
         || accepted.is_some_and(|it| it.spec.auth.has_rules());
-    requested.spec.auth = spec.auth.with_rules_by_default(is_new && can_be_enforced);
+    requested.spec.auth = spec.auth.with_defaults(is_new && can_be_enforced);
 }
 
 /// An unset segment size keeps the accepted one, because another size restarts the brokers. A stored default

@@ -209,6 +209,10 @@ impl Starter {
             self.triggers.clusters_with_new_acls(),
             changed(&self.ctx.access_inputs, store.clone()),
         ]);
+        let mut limits = periodic();
+        limits
+            .triggers
+            .push(self.triggers.clusters_with_edited_topics());
         let controllers = [
             self.controller("access", CONCURRENT_RECONCILES, policies, |cluster, ctx| {
                 access::reconcile(cluster, ctx).boxed()
@@ -216,7 +220,7 @@ impl Starter {
             self.controller(
                 "retention",
                 CONCURRENT_RECONCILES,
-                periodic(),
+                limits,
                 |cluster, ctx| retention::reconcile(cluster, ctx).boxed(),
             ),
             // No concurrency limit, so that slow brokers do not delay the checks of others.

@@ -36,6 +36,8 @@ pub(super) struct Triggers {
     acls_written: Changes,
     /// The ACLs of a topic of this cluster have changed.
     acls_changed: broadcast::Sender<Name>,
+    /// The spec of a topic of this cluster was edited.
+    topics_edited: broadcast::Sender<Name>,
     /// The fingerprint of each topic that has ACLs.
     acls: Arc<Mutex<HashMap<Name, String>>>,
 }
@@ -46,6 +48,7 @@ impl Triggers {
             clusters: Changes::new(),
             acls_written: Changes::new(),
             acls_changed: broadcast::channel(BACKLOG).0,
+            topics_edited: broadcast::channel(BACKLOG).0,
             acls: Arc::default(),
         }
     }
@@ -113,11 +116,13 @@ impl Triggers {
             ];
             let tls = compare::hash(&json!(tls.map(|key| data.get(key))));
             self.clusters.send_if_changed(cluster.clone(), "tls", &tls);
-            // Topics inherit from the accepted spec too.
+            // Topics and retention inherit from the accepted spec too.
             if let Some(config) = map.annotations().load(ACCEPTED).map(|it| it.config) {
                 let inherited = format!(
-                    "{} {}",
-                    config.log_retention_hours, config.min_insync_replicas
+                    "{} {} {}",
+                    config.log_retention_hours,
+                    config.log_retention_bytes,
+                    config.min_insync_replicas
                 );
                 self.clusters
                     .send_if_changed(cluster.clone(), "inherited", &inherited);
@@ -136,9 +141,15 @@ impl Triggers {
             Some(fingerprint) => self.acls.lock().insert(name.clone(), fingerprint.clone()),
             None => self.acls.lock().remove(&name),
         };
+        let (namespace, cluster) = topic.target();
         if before != fingerprint {
-            let (namespace, cluster) = topic.spec.cluster_ref.target(&name.0);
             let _ = self.acls_changed.send((namespace.into(), cluster.into()));
+        }
+        // Neither a new object nor a deletion, which raises the generation too, lowers a limit that retention knows.
+        let observed = topic.status.as_ref().and_then(|it| it.observed_generation);
+        let is_edited = observed > Some(0) && observed < topic.metadata.generation;
+        if is_edited && topic.metadata.deletion_timestamp.is_none() {
+            let _ = self.topics_edited.send((namespace.into(), cluster.into()));
         }
     }
 
@@ -158,23 +169,31 @@ impl Triggers {
 
     /// Yields clusters in batches, once the ACLs collected before the change have expired.
     pub(super) fn clusters_with_new_acls(&self) -> Trigger {
-        let batch = async |mut changes: broadcast::Receiver<Name>| {
-            let mut changed = BTreeSet::new();
-            while changed.is_empty() {
-                match changes.recv().await {
-                    Err(broadcast::error::RecvError::Closed) => return None,
-                    // The next change of a cluster, or its resync, makes up for a missed one.
-                    received => changed.extend(received.ok()),
-                }
-            }
-            tokio::time::sleep(ACL_DEBOUNCE).await;
-            changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
-            tokio::time::sleep(ACL_DEBOUNCE).await;
-            Some((futures::stream::iter(changed), changes))
-        };
-        let batches = futures::stream::unfold(self.acls_changed.subscribe(), batch);
-        batches.flatten().boxed()
+        in_batches(self.acls_changed.subscribe())
     }
+
+    /// Yields clusters in batches, so that a lowered retention is announced while its author still watches.
+    pub(super) fn clusters_with_edited_topics(&self) -> Trigger {
+        in_batches(self.topics_edited.subscribe())
+    }
+}
+
+fn in_batches(changes: broadcast::Receiver<Name>) -> Trigger {
+    let batch = async |mut changes: broadcast::Receiver<Name>| {
+        let mut changed = BTreeSet::new();
+        while changed.is_empty() {
+            match changes.recv().await {
+                Err(broadcast::error::RecvError::Closed) => return None,
+                // The next change of a cluster, or its resync, makes up for a missed one.
+                received => changed.extend(received.ok()),
+            }
+        }
+        tokio::time::sleep(ACL_DEBOUNCE).await;
+        changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
+        tokio::time::sleep(ACL_DEBOUNCE).await;
+        Some((futures::stream::iter(changed), changes))
+    };
+    futures::stream::unfold(changes, batch).flatten().boxed()
 }
 
 /// Yields the topics whose condition `AclsApplied` is outdated, whenever a proxy has another policy.

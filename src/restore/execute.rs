@@ -7,7 +7,7 @@ use rivven_fsm::restore::Step;
 use rivven_fsm::text::count;
 
 use super::observe::{LastRestore, RestoreView};
-use super::sinks::Copies;
+use super::sinks::Target;
 use crate::api::RivvenRestore;
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::executor::Executor;
@@ -41,8 +41,9 @@ pub(super) async fn step(
         Step::Apply => {
             let created = executor.write(view.desired.as_ref(), None, None).await?;
             // This comes second, because a restore whose Job is refused has not begun.
-            if let Some(copies) = Copies::of(restore).filter(|_| !restore.spec.dry_run) {
-                executor.annotate(restore, Copies::BEGUN, &copies).await?;
+            if !restore.spec.dry_run {
+                let target = Target::of(restore);
+                executor.annotate(restore, Target::BEGUN, &target).await?;
             }
             Ok(created)
         }

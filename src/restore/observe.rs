@@ -53,6 +53,7 @@ struct RunResult {
     written: u64,
     there: u64,
     headers_lost: u64,
+    deleted: u64,
     missed: Option<Missed>,
 }
 
@@ -242,6 +243,7 @@ async fn attempts(
             written: result.written,
             there: result.there,
             headers_lost: result.headers_lost,
+            deleted: (result.deleted > 0).then_some(result.deleted),
             dry_run: restore.spec.dry_run,
             what: what.to_owned(),
         };

@@ -8,6 +8,7 @@ use kube::{Resource, ResourceExt};
 use rivven_fsm::retention::{AwaitedBackup, Backups, Expired, Millis, Progress};
 
 use super::observe::RetentionTarget;
+use super::room::has_room;
 use crate::api::{RivvenBackup, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{self, Brokers, next_record};
 use crate::k8s::caches::known::Unknown;
@@ -23,12 +24,13 @@ const ROUNDING: Duration = Duration::from_secs(1);
 pub(super) fn observe(
     observer: &Observer,
     cluster: &RivvenCluster,
+    target: &RetentionTarget,
     now: Millis,
 ) -> Result<Backups, Unknown> {
     let key = ObjectKey::of(cluster);
     // Nobody has asked for a deletion, so it must not cost a record that any backup is going to save.
     let is_default = |spec: &RivvenClusterSpec| spec.storage.delete_expired.is_none();
-    let awaits_runs = is_default(&cluster.spec)
+    let is_unasked = is_default(&cluster.spec)
         || accepted_spec(&observer.caches, key)
             .as_ref()
             .is_none_or(is_default);
@@ -37,7 +39,10 @@ pub(super) fn observe(
         let progress = match &spec.continuous {
             _ if spec.cluster_ref.name != key.name || spec.suspend => return None,
             Some(_) => of_follower(observer, backup, now),
-            None if awaits_runs => of_runs(backup, cluster, now)?,
+            None if is_unasked => of_runs(backup, cluster, now, Progress::Runs)?,
+            None if has_room(&observer.brokers, cluster, target) => {
+                of_runs(backup, cluster, now, Progress::RunsWhileRoom)?
+            }
             None => return None,
         };
         Some(AwaitedBackup {
@@ -70,7 +75,12 @@ fn malformed(name: String) -> AwaitedBackup {
 }
 
 /// `None`: the backup has no schedule and has succeeded, so it will save no further record.
-fn of_runs(backup: &RivvenBackup, cluster: &RivvenCluster, now: Millis) -> Option<Progress> {
+fn of_runs(
+    backup: &RivvenBackup,
+    cluster: &RivvenCluster,
+    now: Millis,
+    progress: fn(Option<Millis>) -> Progress,
+) -> Option<Progress> {
     let last = LastBackup::of(
         backup,
         DateTime::from_timestamp_millis(now).unwrap_or_default(),
@@ -79,7 +89,7 @@ fn of_runs(backup: &RivvenBackup, cluster: &RivvenCluster, now: Millis) -> Optio
         return None;
     }
     let complete = last.filter(|it| it.shortfalls.incomplete.is_none() && !it.predates(cluster));
-    Some(Progress::Runs(
+    Some(progress(
         complete.map(|it| it.success.until.timestamp_millis()),
     ))
 }

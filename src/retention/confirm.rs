@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::backups;
 use super::failure::Failure;
-use super::observe::{permission, rules};
+use super::observe::{RetentionTarget, permission, rules};
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::known::{Partial, Unknown};
@@ -42,8 +42,8 @@ impl Confirmed {
 pub(super) struct LiveCheck<'a> {
     ctx: &'a Context,
     cluster: ObjectKey<'a>,
-    /// The limits by which the records have expired.
-    rules: &'a Rules,
+    /// Its rules are the limits by which the records have expired.
+    target: &'a RetentionTarget,
     /// The topics that the run has yet to finish.
     topics: BTreeSet<String>,
     /// `None`: this run may delete nothing more.
@@ -55,13 +55,13 @@ impl<'a> LiveCheck<'a> {
     pub(super) fn new(
         ctx: &'a Context,
         cluster: ObjectKey<'a>,
-        rules: &'a Rules,
+        target: &'a RetentionTarget,
         topics: BTreeSet<String>,
     ) -> Self {
         Self {
             ctx,
             cluster,
-            rules,
+            target,
             topics,
             confirmed: None,
             read_at: None,
@@ -78,7 +78,7 @@ impl<'a> LiveCheck<'a> {
             }
             Some(_) => {}
         }
-        let allows = |rules: &Rules| rules.confirms(self.rules, topic);
+        let allows = |rules: &Rules| rules.confirms(&self.target.rules, topic);
         let Some(confirmed) = self.confirmed.clone().filter(|it| allows(&it.rules)) else {
             return Ok(None);
         };
@@ -111,7 +111,7 @@ impl<'a> LiveCheck<'a> {
         if self
             .topics
             .iter()
-            .all(|it| self.rules.named.contains_key(it))
+            .all(|it| self.target.rules.named.contains_key(it))
         {
             live.caches.topic_names = live.caches.topic_names.unconfirmed();
         }
@@ -120,7 +120,7 @@ impl<'a> LiveCheck<'a> {
             let confirmed = match limits(&live.caches, key, self.topics.iter().map(String::as_str))?
             {
                 Some((cluster, rules)) => Some(Confirmed {
-                    backups: backups::observe(&live, &cluster, now)?,
+                    backups: backups::observe(&live, &cluster, self.target, now)?,
                     readers: Readers::of(&live.caches, (key.namespace, key.name)),
                     cluster,
                     rules,

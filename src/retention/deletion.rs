@@ -51,7 +51,7 @@ pub(super) async fn delete(
     let mut deletion = Deletion {
         ctx,
         target,
-        live_check: LiveCheck::new(ctx, cluster, &target.rules, topics),
+        live_check: LiveCheck::new(ctx, cluster, target, topics),
         positions: Positions::new(&ctx.observer.brokers, target),
         writable: None,
     };

@@ -9,6 +9,7 @@ mod deletion;
 pub(crate) mod execute;
 mod failure;
 pub(crate) mod observe;
+mod room;
 mod sinks;
 
 use std::collections::BTreeMap;
@@ -86,7 +87,7 @@ async fn enforce_if_due(
 ) -> Duration {
     let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
     let now = ctx.now().timestamp_millis();
-    if let Ok(backups) = backups::observe(&ctx.observer, cluster, now) {
+    if let Ok(backups) = backups::observe(&ctx.observer, cluster, target, now) {
         schedule.review_holds(&backups, &target.rules);
     }
     Box::pin(sinks::review_waits(

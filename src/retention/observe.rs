@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use rivven_fsm::retention::{
-    Aged, ClusterLimits, Kept, Listed, Log, Millis, Permission, Question, Rules, Unread, Weighed,
+    Aged, ClusterLimits, Dated, Kept, Listed, Log, Millis, Permission, Question, Rules, Unread,
+    Weighed,
 };
 use rivven_fsm::topic::Reported;
 
 use crate::api::{RivvenCluster, RivvenClusterSpec};
-use crate::broker::{self, BrokerAddress, Brokers, Token};
+use crate::broker::{self, BrokerAddress, Brokers, Token, next_record};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::known::Partial;
 use crate::k8s::changes::Name;
@@ -19,6 +20,7 @@ use crate::observer::Observer;
 use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
+use crate::shared::canary;
 use crate::shared::retention::{preconditions, settings};
 use crate::shared::topic_owner::ownership;
 use crate::shared::topic_spec::completed;
@@ -37,6 +39,9 @@ pub(crate) struct RetentionTarget {
     /// The retention limits.
     pub rules: Rules,
     pub permission: Permission,
+    /// The records of a partition that ends with the gap of a rebuild may expire. A rebuild before 0.3.0 has not
+    /// recorded whether it brought another cluster's records, and only that gap keeps those from expiring.
+    pub expires_before_gap: bool,
 }
 
 impl RetentionTarget {
@@ -75,6 +80,8 @@ pub(super) async fn target(
         token: keys.map(|keys| keys.token),
         rules,
         permission,
+        // No earlier release has renamed a canary.
+        expires_before_gap: !canary::recorded(cluster).suffix.is_empty(),
     })
 }
 
@@ -156,15 +163,7 @@ pub(crate) fn expired_offsets(
     requests: Vec<Question>,
 ) -> impl Stream<Item = (Question, Result<Aged, broker::Error>)> {
     let responses = futures::stream::iter(requests).map(async |request| {
-        let partition = (request.topic.as_str(), request.partition);
-        let response = brokers
-            .expired_offset(
-                &target.address,
-                &target.container_id,
-                partition,
-                request.before,
-            )
-            .await;
+        let response = aged(brokers, target, &request).await;
         (request, response)
     });
     let exists = |response: &Result<Aged, broker::Error>| {
@@ -173,6 +172,44 @@ pub(crate) fn expired_offsets(
     responses
         .buffered(MAX_IN_FLIGHT)
         .filter(move |(_, response)| std::future::ready(exists(response)))
+}
+
+async fn aged(
+    brokers: &Brokers,
+    target: &RetentionTarget,
+    request: &Question,
+) -> Result<Aged, broker::Error> {
+    let (partition, (address, container_id)) =
+        ((&*request.topic, request.partition), target.broker());
+    let mut aged = brokers
+        .expired_offset(address, container_id, partition, request.before)
+        .await?;
+    if let Some(oldest) = aged
+        .oldest_before_gap(request.before)
+        .filter(|_| target.expires_before_gap)
+    {
+        let last = last_record(brokers, target, partition, oldest, aged.next).await?;
+        aged.last.push(last);
+    }
+    Ok(aged)
+}
+
+/// Bisects the offsets between a `known` record and the `end`, because a rebuild skips millions of them.
+async fn last_record(
+    brokers: &Brokers,
+    target: &RetentionTarget,
+    partition: (&str, u32),
+    mut known: Dated,
+    mut end: u64,
+) -> Result<Dated, broker::Error> {
+    while known.offset + 1 < end {
+        let middle = known.offset.midpoint(end);
+        match next_record(brokers, target.broker(), partition, middle).await? {
+            Some(record) if (middle..end).contains(&record.offset) => known = record,
+            _ => end = middle,
+        }
+    }
+    Ok(known)
 }
 
 /// Returns the retention limits of each topic that a `RivvenTopic` names.

@@ -11,14 +11,13 @@ use kube::ResourceExt;
 use rivven_broker_client::access::Right;
 use rivven_fsm::Phase;
 use rivven_fsm::connect::Committed;
-use rivven_fsm::retention::{
-    Expired, Kept, Losses, RecordCount, Risks, Schedule, Undelivered, has_room_to_wait,
-};
+use rivven_fsm::retention::{Expired, Kept, Losses, RecordCount, Risks, Schedule, Undelivered};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::observe::{RetentionTarget, partition_logs, topics_and_time};
-use crate::api::connectors::SinkConnector;
+use super::room::has_room;
+use crate::api::connectors::{SinkConnector, StartOffset};
 use crate::api::{RivvenCluster, RivvenConnect};
 use crate::broker::{self, Brokers, GroupOffsets, committed_offsets, next_record};
 use crate::k8s::key::ObjectKey;
@@ -72,7 +71,10 @@ impl<'a> Positions<'a> {
         expired: &Expired,
     ) -> Result<Option<Undelivered>, broker::Error> {
         let (topic, mut found) = (expired.topic.as_str(), None);
-        for connect in readers.iter().filter(|_| has_room(cluster)) {
+        if !has_room(self.brokers, cluster, self.target) {
+            return Ok(None);
+        }
+        for connect in readers.iter() {
             let ObjectKey {
                 namespace, name, ..
             } = ObjectKey::of(connect);
@@ -163,14 +165,6 @@ pub(super) async fn may_read(
     written.is_some_and(|it| it.policy.allows_topic(&connect.login(), Right::Read, topic))
 }
 
-fn has_room(cluster: &RivvenCluster) -> bool {
-    let used = || {
-        let volume = cluster.status.as_ref()?.brokers.first()?.volume.as_ref()?;
-        volume.used.as_ref()?.strip_suffix('%')?.parse().ok()
-    };
-    has_room_to_wait(used(), cluster.spec.auto_expand().map(|it| it.at_percent))
-}
-
 /// Ends the waits for sinks that have advanced or are gone, and all of them if the volume has no more room.
 pub(super) async fn review_waits(
     observer: &Observer,
@@ -252,11 +246,17 @@ pub(super) async fn risks(
     Ok(risks)
 }
 
-/// Returns the sinks of a connect that has started, including the disabled ones, which continue at
-/// their offsets later.
+/// Returns the sinks that can have a position. The disabled ones of a connect that has started continue at their
+/// offsets later.
 fn sinks(connect: &RivvenConnect) -> impl Iterator<Item = &SinkConnector> {
     let has_started = has_finalizer(connect) || connect.phase().is_some_and(Phase::has_served);
-    connect.spec.sinks.iter().filter(move |_| has_started)
+    let sinks = connect.spec.sinks.iter();
+    sinks.filter(move |it| has_started || starts_at_beginning(it))
+}
+
+/// Such a sink is going to deliver every record, even if it has never run.
+fn starts_at_beginning(sink: &SinkConnector) -> bool {
+    sink.enabled && sink.start_offset.unwrap_or_default() == StartOffset::Earliest
 }
 
 fn position(
@@ -271,7 +271,8 @@ fn position(
         None => Committed::InOtherTopics,
     };
     let offset = in_topic.and_then(|offsets| offsets.get(&partition));
-    subscription(sink).position(topic, offset.copied(), committed)
+    let position = subscription(sink).position(topic, offset.copied(), committed);
+    position.or_else(|| starts_at_beginning(sink).then_some(0))
 }
 
 async fn count(

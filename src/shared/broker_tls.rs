@@ -1,10 +1,12 @@
 //! What clients need for TLS to the brokers of a cluster. Every kind takes it from here, so all follow
 //! the running broker, whose restart for a change of `tls` may wait for days.
 
+use kube::ResourceExt;
 use rivven_broker_client::tls::Presented;
 
 use super::accepted_spec::accepted_spec;
 use super::certificate::served_tls;
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::k8s::key::ObjectKey;
 use crate::names;
@@ -20,6 +22,8 @@ pub(crate) struct BrokerTls {
     pub server_name: String,
     /// With mutual TLS, the Secret with the brokers' certificate, which they also accept from a client.
     pub mutual_secret: Option<String>,
+    /// With mutual TLS that a proxy serves, the Secret with the clients' CAs.
+    pub proxy_client_ca: Option<String>,
     /// The host name of the client Service.
     service: String,
 }
@@ -37,7 +41,10 @@ pub(crate) fn broker_tls(observer: &Observer, cluster: &RivvenCluster) -> Option
     }
     let map = caches.config_maps.get(namespace, &names::config_map(name));
     let file = |key| map.as_ref()?.data.as_ref()?.get(key).cloned();
+    let pod = caches.pods.get(namespace, &names::pod(name, 0));
+    let has_proxy = pod.is_some_and(|it| it.annotations().has(annotations::TLS_PROXY));
     Some(BrokerTls {
+        proxy_client_ca: tls.client_ca_secret_name.clone().filter(|_| has_proxy),
         authorities: file(names::AUTHORITIES_KEY),
         certificate: file(names::CERTIFICATE_KEY),
         server_name: file(names::SERVER_NAME_KEY)

@@ -62,6 +62,12 @@ pub(super) async fn step(
             .await?;
             Ok(format!("topic {name} marked as owned by this object"))
         }
+        Step::AdoptRecords => {
+            adopt_records(executor, topic).await?;
+            Ok(format!(
+                "topic {name} adopted with the records that it already had, because nobody has deleted those"
+            ))
+        }
         Step::HandOver { to } => {
             hand_over(ctx, topic, to).await?;
             Ok(format!(
@@ -227,6 +233,18 @@ async fn claim_topic(
         annotations.store_any(annotations::TOPIC_ADOPTED, has_old_records.then_some(&true));
     }
     executor.add_finalizer(topic, annotations).await
+}
+
+/// Without the times of its creation, the topic is not searched for older records again.
+async fn adopt_records(executor: &Executor, topic: &mut RivvenTopic) -> Result<(), StepError> {
+    let mut annotations = json!({});
+    for key in leftovers::ANNOTATIONS {
+        annotations.set_text(key, None);
+    }
+    annotations.store(annotations::TOPIC_ADOPTED, &true);
+    let metadata =
+        json!({ "resourceVersion": topic.resource_version(), "annotations": annotations });
+    executor.write_metadata(topic, metadata).await
 }
 
 /// Copies the ownership annotations to the successor.

@@ -12,7 +12,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::names;
 use crate::shared::brokers::broker_pod;
-use crate::shared::canary;
+use crate::shared::{canary, rebuild};
 
 /// The annotations that describe one topic on one cluster, and so go with the ownership mark.
 pub(super) const ANNOTATIONS: [&str; 4] = [
@@ -37,6 +37,21 @@ pub(super) fn volume_since(caches: &Caches, topic: &RivvenTopic) -> Option<Milli
     let found = caches.clusters.get(namespace, name)?;
     let since = has_volume_since(caches, found.0.as_ref().ok()?)?;
     Some(since.timestamp_millis())
+}
+
+/// Returns true if a proxy that saves deletions has served the topic's volume from its start, and so hides every
+/// deleted record. Each proxy since 0.2.0 does, but an adopted volume can be older than its cluster.
+pub(super) fn are_deletions_saved(caches: &Caches, topic: &RivvenTopic) -> bool {
+    let (namespace, name) = topic.target();
+    caches.is_cluster(namespace, name, |cluster| {
+        let has_own_volume = !cluster.has_earlier_records()
+            || cluster.spec.restore_from.is_some()
+            || rebuild::recorded(cluster).rebuilt_at.is_some();
+        let pod = broker_pod(caches, ObjectKey::of(cluster), 0);
+        // A pod that is missing from the cache must not cost a record.
+        let has_proxy = pod.is_none_or(|it| it.annotations().has(annotations::DISK_GUARD));
+        cluster.has_new_defaults() && has_own_volume && has_proxy
+    })
 }
 
 /// Another volume needs another claim. Files that were copied into the same volume show only by their canary.

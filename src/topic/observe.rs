@@ -202,7 +202,10 @@ async fn describe_topic(
             },
             config: (*state.config).clone(),
         },
-        Ok(offsets) => fsm::Reported::LeftOver { offsets },
+        Ok(offsets) => fsm::Reported::LeftOver {
+            offsets,
+            may_be_deleted: !leftovers::are_deletions_saved(&observer.caches, topic),
+        },
         Err(error) => fsm::Reported::Unknown {
             why: error.to_string(),
         },

@@ -54,7 +54,7 @@ async fn a_new_cluster_admits_clients_only_from_its_own_and_the_listed_namespace
 
     let named = json!({ "externalAccess": { "type": "NodePort" }, "networkPolicy": { "clientsFrom": ["team"] } });
     changed(&world, named).await;
-    assert_eq!(reported(&world), None, "the others are kept out");
+    assert_blocked(&world);
     // External clients have no namespace to select.
     let meant = json!({ "type": "NodePort", "withoutLogin": true });
     let anybody = json!({ "networkPolicy": { "clientsFrom": null }, "externalAccess": meant });
@@ -123,7 +123,7 @@ async fn an_external_service_leads_to_the_broker_only_if_the_spec_says_who_may_c
         (spec(false, &["0.0.0.0/0"], json!({})), false),
         (spec(false, &["203.0.113.0/24"], json!({})), true),
         (spec(false, &["203.0.113.0/24", "::/0"], json!({})), false),
-        (spec(false, &[], json!({ "clientsFrom": [] })), true),
+        (spec(false, &[], json!({ "clientsFrom": [] })), false),
         (
             spec(false, &[], json!({ "clientsFrom": [], "enabled": false })),
             false,

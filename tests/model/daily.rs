@@ -72,7 +72,7 @@ async fn the_phase_is_unaffected_by_a_pause_or_by_a_change_that_needs_no_restart
     let (before, since) = (pods(&world), world.sim.history().len());
     change(
         &world,
-        &json!({ "networkPolicy": { "clientsFrom": ["shop"] }, "externalAccess": { "type": "NodePort" } }),
+        &json!({ "networkPolicy": { "clientsFrom": ["shop"] }, "externalAccess": { "type": "NodePort", "withoutLogin": true } }),
     );
     reports(&world, "AsWanted").await;
     assert!(

@@ -1,5 +1,6 @@
 //! The first manifest works after one edit at most.
 
+mod advice;
 mod samples;
 
 use rivven_sim::Behaviour;
@@ -71,7 +72,8 @@ async fn a_refusal_lists_everything_for_a_new_cluster_and_a_running_one() {
     let (new, old): (World, _) = (World::with(cluster(&spec)).await, running().await);
     changed(&old, spec).await;
     for world in [new, old] {
-        assert_message(&status(&world), "set replicas to 1");
+        let message = text(&status(&world)["message"]);
+        assert_eq!(message.matches("set replicas to 1").count(), 1, "{message}");
         assert_message(&status(&world), "absent");
     }
 }

@@ -164,7 +164,7 @@ async fn a_full_disk_names_its_largest_topics_and_only_what_makes_room() {
         (json!({ "closableBytes": GIB / 2 }), "then names a restart"),
         (
             json!({ "closedBytes": GIB / 2, "deleted": true }),
-            "its leftover records",
+            "frees its deleted records",
         ),
         (
             json!({ "closedBytes": GIB / 2, "compacted": true }),

@@ -251,10 +251,15 @@ mod long {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_node_gets_fifteen_minutes_by_default() {
-    // Stored objects have 60 from the default of an earlier CRD.
     for delay in [Value::Null, json!(60)] {
         let scene = Scene::new(HOSTNAME, true).await;
         let world = &scene.world;
+        // An older cluster has 60 from the default of an earlier CRD.
+        if !delay.is_null() {
+            world.edit("configmaps", "rivven-x-config", |it| {
+                it["metadata"]["annotations"]["rivven.io/new-defaults"] = json!("false");
+            });
+        }
         let rebuild = json!({ "rebuild": { "delaySeconds": delay } });
         changed(world, json!({ "storage": rebuild })).await;
         assert!(condition(&status(world), "RebootTolerated").is_null());
@@ -265,4 +270,16 @@ async fn a_dead_node_gets_fifteen_minutes_by_default() {
         minutes_later(world, 2).await;
         assert!(!scene.has_claim());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sixty_seconds_mean_one_minute_on_a_new_cluster() {
+    let scene = Scene::new(HOSTNAME, true).await;
+    let rebuild = json!({ "rebuild": { "delaySeconds": 60 } });
+    changed(&scene.world, json!({ "storage": rebuild })).await;
+    scene.declare_dead(false);
+    scene.world.pass(10).await;
+    assert!(scene.has_claim());
+    minutes_later(&scene.world, 1).await;
+    assert!(!scene.has_claim());
 }

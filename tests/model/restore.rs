@@ -256,7 +256,7 @@ fn publishes_end(sim: &Sim, how: Behaviour) {
 }
 
 fn published(written: u64) -> Behaviour {
-    let described = json!({ "written": written, "there": 3, "headersLost": 1 });
+    let described = json!({ "written": written, "there": 3, "headersLost": 1, "deleted": 5 });
     Behaviour::EndsWith(0, described.to_string())
 }
 
@@ -300,6 +300,7 @@ async fn records_are_written_after_a_dry_run_and_never_twice() {
         (&shown(&world)["written"], &shown(&world)["headersLost"]),
         (&json!(12), &json!(1))
     );
+    assert_message(&shown(&world), "the broker had deleted 5");
     assert_eq!(made(&world), 2);
 
     // The restore is not repeated after its Job is deleted, the operator restarts, the spec changes or

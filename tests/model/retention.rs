@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::support::broker::{Fleet, Topic, defaults};
 use crate::support::{
-    EVENTS, TOPICS, World, assert_condition, assert_message, assert_reason, change, changed,
-    cluster, status, text, topic, topic_of_x,
+    CLUSTERS, EVENTS, TOPICS, World, assert_condition, assert_message, assert_reason, change,
+    changed, cluster, status, text, topic, topic_of_x,
 };
 use rivven_sim::Sim;
 use serde_json::{Value, json};
@@ -263,6 +263,25 @@ async fn nothing_is_deleted_while_delete_expired_is_never() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_partition_expires_after_a_rebuild_that_has_renamed_the_canary() {
+    for (suffix, left) in [("", 0..25), ("_20300101T000000Z", 0..0)] {
+        let world = world(None).await;
+        let uid = world.uid(CLUSTERS, "x");
+        world
+            .fleet
+            .create(&format!("rivven-operator-canary-{uid}{suffix}"), 1);
+        let canary = json!({ "cluster": uid, "created": true, "suffix": suffix });
+        world.record(CLUSTERS, "x", "rivven.io/canary", &canary.to_string());
+        world.fleet.publish("orders", 0, 25, None);
+        world.fleet.skip("orders", 0, 7_000_000);
+        pass(&world, 30).await;
+        assert_eq!(world.fleet.read("orders", 0).0, offsets(0..25));
+        pass(&world, 70).await;
+        assert_eq!(world.fleet.read("orders", 0).0, offsets(left));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn shortened_retention_is_announced_before_it_takes_effect() {
     let world = world(Some("ManagedTopics")).await;
     world.fleet.publish("orders", 0, 25, None);
@@ -445,8 +464,46 @@ async fn defaults_stored_by_an_earlier_release_lose_no_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recreated_topic_is_empty_and_stays_empty() {
+async fn a_new_object_adopts_the_records_of_a_topic_that_the_broker_has_forgotten() {
     let world = world(None).await;
+    world.fleet.create("events", 1);
+    world.fleet.publish("events", 0, 25, None);
+    world.fleet.lose("events");
+    pass(&world, 1).await;
+    world
+        .apply_and_settle(topic_of_x("events", &json!({ "partitions": 1 })))
+        .await;
+    let says_so = |it: &Value| text(&it["note"]).contains("adopted with the records");
+    assert!(world.list(EVENTS).iter().any(says_so));
+    assert_reason(&world.status(TOPICS, "events"), "AsWanted");
+    for _ in 0..2 {
+        pass(&world, 8 * 24 * 60).await;
+    }
+    assert_eq!(world.fleet.read("events", 0).0, offsets(0..25));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lowered_limit_is_announced_without_a_resync() {
+    let mut world = world(None).await;
+    world.resync = Duration::from_mins(5);
+    world.restart();
+    world.pass(20).await;
+    world.apply(orders(60_000));
+    world.pass(15).await;
+    assert_eq!(warnings(&world.sim).len(), 1);
+}
+
+/// The model has no proxy that saves deletions, and an adopted volume may never have had one.
+async fn with_adopted_volume() -> World<Fleet> {
+    let world = world(None).await;
+    world.record(CLUSTERS, "x", "rivven.io/earlier-records", "true");
+    world.settle().await.unwrap();
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn recreated_topic_is_empty_and_stays_empty() {
+    let world = with_adopted_volume().await;
     world.fleet.publish("orders", 1, 25, None);
     world.delete(TOPICS, "orders");
     world.settle().await.unwrap();
@@ -482,7 +539,7 @@ async fn recreated_topic_is_empty_and_stays_empty() {
 #[tokio::test(start_paused = true)]
 async fn added_partitions_show_no_records_of_a_deleted_topic() {
     for in_first_partition in [5, 0] {
-        let world = world(None).await;
+        let world = with_adopted_volume().await;
         world.fleet.publish("orders", 0, in_first_partition, None);
         world.fleet.publish("orders", 1, 5, None);
         world.delete(TOPICS, "orders");

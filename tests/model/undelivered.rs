@@ -5,6 +5,7 @@ use std::time::Duration;
 use rivven_sim::{Behaviour, Fault, Matcher, Verb};
 use serde_json::{Value, json};
 
+use crate::full_disk::fill;
 use crate::one_broker::restart_operator;
 use crate::support::broker::CallFault;
 use crate::support::connects::CONNECTS;
@@ -169,8 +170,9 @@ async fn retention_waits_for_a_continuous_backup_also_when_the_volume_is_filling
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_delete_expired_retention_waits_for_a_scheduled_backup() {
+async fn retention_waits_for_a_scheduled_backup_and_with_delete_expired_only_while_there_is_room() {
     let world = start(World::new(1)).await;
+    fill(&world, 9 << 30);
     change(&world, &json!({ "storage": { "deleteExpired": null } }));
     world.fleet.publish("orders", 0, 10, None);
     pass(&world, 5).await;
@@ -187,16 +189,51 @@ async fn without_delete_expired_retention_waits_for_a_scheduled_backup() {
     assert_eq!(records(&world), 15);
     assert_has(
         &held(&world),
-        "until the next run of backup b has saved them, unless you set storage.deleteExpired",
+        "until the next run of backup b has saved them, even if the volume fills, unless you set storage.deleteExpired",
     );
 
+    fill(&world, 1 << 30);
+    pass(&world, 0).await;
     change(
         &world,
         &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
     );
     pass(&world, 0).await;
     pass(&world, 0).await;
+    assert_eq!(records(&world), 15);
+    assert_has(&held(&world), "has saved them, or the volume is filling");
+
+    fill(&world, 9 << 30);
+    pass(&world, 0).await;
+    pass(&world, 0).await;
     assert_eq!((records(&world), held(&world)), (0, String::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_shared_disk_a_sink_that_has_never_started_is_awaited_until_the_disk_or_the_topics_are_large()
+ {
+    for (used, topic_bytes) in [(80_u64 << 30, 0_u64), (37 << 30, 8 << 30)] {
+        let world = start(World::new(1)).await;
+        let disk = || world.fleet.proxy().disk.lock().unwrap();
+        disk().shared = Some(100 << 30);
+        fill(&world, 37 << 30);
+        let mut waiting = sink("s", "g", "orders");
+        (waiting["startOffset"], waiting["configSecretRef"]) = (Value::Null, json!("absent"));
+        world.apply(connect(&json!({ "sinks": [waiting] })));
+        world.fleet.publish("orders", 0, 20, None);
+        for minutes in [0, 70, 70] {
+            pass(&world, minutes).await;
+        }
+        assert_eq!((records(&world), lost(&world)), (20, String::new()));
+        assert_has(&held(&world), "WaitingForSink");
+
+        fill(&world, used);
+        disk().contents = json!({ "topicBytes": topic_bytes });
+        pass(&world, 0).await;
+        pass(&world, 0).await;
+        assert_eq!((records(&world), held(&world)), (0, String::new()));
+        assert_has(&lost(&world), "deleted 20 records");
+    }
 }
 
 /// Returns a sink that has delivered 5 of 25 expired records, on a volume of which 1 of 10 GiB is used.
@@ -258,53 +295,83 @@ async fn retention_stops_waiting_for_a_sink_without_room_or_once_it_is_disabled(
 }
 
 #[tokio::test(start_paused = true)]
-async fn sinks_that_share_a_group_and_a_topic_are_reported_and_keep_running() {
+async fn a_sink_that_would_share_a_group_and_a_topic_is_refused_and_the_other_keeps_running() {
     let world = start(World::new(1)).await;
-    let shared = |name| reported(&world, (CONNECTS, name), "ConsumerGroupsDistinct");
     let apply = async |name: &str, spec: Value| {
         let mut object = connect(&spec);
         object["metadata"]["name"] = json!(name);
         world.apply(object);
         pass(&world, 0).await;
     };
-    apply(
-        "p",
-        json!({ "sinks": [sink("a", "g", "orders"), sink("b", "g", "ord*")] }),
-    )
-    .await;
+    let shown = |name| world.status(CONNECTS, name).to_string();
+    let both = json!({ "sinks": [sink("a", "g", "orders"), sink("b", "g", "ord*")] });
+    apply("p", both).await;
     assert_has(
-        &shared("p"),
-        "sink a and sink b both read topic orders as consumer group g",
+        &shown("p"),
+        "sink a also reads topic orders as consumer group g",
     );
-    assert_eq!(world.status(CONNECTS, "p")["running"], "2/2");
+    assert_eq!(world.status(CONNECTS, "p")["running"], "1/2");
 
-    apply(
-        "p",
-        json!({ "sinks": [sink("a", "g", "ord*"), sink("b", "g", "other")] }),
-    )
-    .await;
-    assert_eq!(shared("p"), "");
+    // The edited sink is refused, although it comes first.
+    let second = sink("b", "g", "ord*");
+    apply("p", json!({ "sinks": [sink("a", "g", "other"), second] })).await;
+    assert_eq!(world.status(CONNECTS, "p")["reason"], "AsWanted");
     let before = pods(&world);
+    apply("p", json!({ "sinks": [sink("a", "g", "orders"), second] })).await;
+    assert_has(&shown("p"), "sink b also reads topic orders");
+    apply("p", json!({ "sinks": [sink("a", "g", "other"), second] })).await;
+
     apply("q", json!({ "sinks": [sink("c", "g", "*ers")] })).await;
     assert_has(
+        &shown("q"),
+        "sink b of RivvenConnect default/p also reads topic orders",
+    );
+    assert_eq!(pods(&world), before);
+    assert_eq!(
+        reported(&world, (CONNECTS, "p"), "ConsumerGroupsDistinct"),
+        ""
+    );
+
+    // A sink that is stopped gives up its group.
+    world.change("RivvenConnect", "p", &json!({ "replicas": 0 }));
+    pass(&world, 0).await;
+    assert_eq!(world.status(CONNECTS, "q")["running"], "1/1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_sinks_that_come_to_share_a_topic_are_reported_and_keep_running() {
+    let world = start(World::new(1)).await;
+    let shared = |name| reported(&world, (CONNECTS, name), "ConsumerGroupsDistinct");
+    let sinks = [sink("a", "g", "events.*"), sink("b", "g", "*.eu")];
+    world.apply(connect(&json!({ "sinks": sinks })));
+    let mut other = connect(&json!({ "sinks": [sink("c", "g", "*.us")] }));
+    other["metadata"]["name"] = json!("q");
+    world.apply(other);
+    pass(&world, 0).await;
+    let before = pods(&world);
+    world.fleet.create("events.eu", 1);
+    world.fleet.create("events.us", 1);
+    pass(&world, 0).await;
+    assert_has(
         &shared("p"),
-        "sink a and sink c of RivvenConnect default/q both read topic orders",
+        "sink a and sink b both read topic events.eu as consumer group g",
+    );
+    assert_has(
+        &shared("p"),
+        "sink a and sink c of RivvenConnect default/q both read topic events.us",
     );
     assert_has(
         &shared("q"),
-        "sink c and sink a of RivvenConnect default/p both read topic orders",
+        "sink c and sink a of RivvenConnect default/p both read topic events.us",
     );
     assert_eq!(
         ["p", "q"].map(|name| world.phase(CONNECTS, name)),
         ["Ready"; 2]
     );
-    assert!(before.iter().all(|pod| pods(&world).contains(pod)));
+    assert_eq!(pods(&world), before);
 
-    apply(
-        "q",
-        json!({ "replicas": 0, "sinks": [sink("c", "g", "*ers")] }),
-    )
-    .await;
+    world.change("RivvenConnect", "p", &json!({ "replicas": 0 }));
+    pass(&world, 0).await;
     assert_eq!(["p", "q"].map(shared), ["", ""]);
 }
 

@@ -8,7 +8,7 @@ use crate::support::{BACKUPS, EACH, backup, changed, condition, connect, one_of_
 #[tokio::test(start_paused = true)]
 async fn credentials_in_a_spec_are_reported_without_their_values() {
     let world = one_of_each().await;
-    let config = json!({ "db": { "Password": "hunter2" }, "urls": ["amqp://a:hunter2@mq"], "token_file": "/t" });
+    let config = json!({ "db": { "Password": "hunter2" }, "urls": ["amqp://a:hunter2@mq"], "token_file": "/t", "sort_key": "id", "tls": { "client_key": "hunter2" }, "pem": "-----BEGIN PRIVATE KEY-----" });
     world.apply(connect(&json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t", "config": config }] })));
     world.settle().await.unwrap();
     let status = world.status(CONNECTS, "p");
@@ -17,6 +17,8 @@ async fn credentials_in_a_spec_are_reported_without_their_values() {
         message.contains("sources[a].config.db.Password") && message.contains("config.urls"),
         "{message}"
     );
+    assert!(message.contains("config.tls.client_key") && message.contains("config.pem"));
+    assert!(!message.contains("sort_key"));
     assert!(!message.contains("token_file") && !status.to_string().contains("hunter2"));
     assert_eq!(status["phase"], "Ready");
     assert_eq!(world.warnings("CredentialsInSpec"), 1);

@@ -26,7 +26,7 @@ fn results_of_backups_and_restores_keep_their_json() {
     assert_round_trip::<backup::Owner>(&json!({ "uid": "a", "cluster": "b", "until": TIME }));
     assert_round_trip::<backup::ReadBack>(&json!({ "days": 1, "repaired": "a", "error": "b" }));
     assert_round_trip::<restore::Outcome>(
-        &json!({ "at": TIME, "written": 1, "there": 2, "headersLost": 3, "dryRun": true, "what": "a" }),
+        &json!({ "at": TIME, "written": 1, "there": 2, "headersLost": 3, "deleted": 4, "dryRun": true, "what": "a" }),
     );
 }
 

@@ -10,7 +10,7 @@ use crate::api::reach::Reach;
 use crate::connect::observe::{accepted, rollout};
 use crate::k8s::admitted::Admitted;
 use crate::restore::observe::LastRestore;
-use crate::restore::sinks::Copies;
+use crate::restore::sinks::Target;
 use crate::shared::{canary, last_backup, rebuild};
 use crate::user::secret;
 
@@ -82,7 +82,7 @@ fn the_state_of_a_rotation_keeps_its_json() {
 
 #[test]
 fn records_of_restores_keep_their_json() {
-    assert_round_trip::<Copies>(&json!({ "cluster": "a", "begun": ["b"] }));
+    assert_round_trip::<Target>(&json!({ "cluster": "a", "begun": ["b"] }));
     assert_round_trip::<LastRestore>(&json!({
         "at": TIME,
         "written": 1,

@@ -16,17 +16,19 @@ pub enum Certainty {
     Certain,
 }
 
-const WORDS: [(&str, Certainty); 25] = [
+const WORDS: [(&str, Certainty); 28] = [
     ("accesskey", Certain),
     ("accountkey", Certain),
     ("apikey", Certain),
     ("authkey", Certain),
     ("authorization", Certain),
     ("bearer", Certain),
+    ("clientkey", Likely),
     ("connectionstring", Certain),
     ("cookie", Likely),
     ("credential", Likely),
     ("credentials", Likely),
+    ("credentialsjson", Likely),
     ("dsn", Likely),
     ("headers", Possible),
     ("key", Possible),
@@ -39,6 +41,7 @@ const WORDS: [(&str, Certainty); 25] = [
     ("privatekey", Certain),
     ("pwd", Likely),
     ("secret", Certain),
+    ("secretkey", Certain),
     ("signature", Likely),
     ("token", Certain),
     ("webhook", Likely),
@@ -57,6 +60,14 @@ pub fn normalized(name: &str) -> String {
 pub fn at_end(name: &str) -> Option<Certainty> {
     let name = normalized(name);
     highest(|word| name.ends_with(word))
+}
+
+/// Returns true if a setting with this name holds a credential. Some likely words also name other settings, as
+/// `signature` names the scheme of a webhook.
+pub fn is_credential(name: &str) -> bool {
+    const AMBIGUOUS: [&str; 5] = ["credential", "dsn", "pass", "signature", "webhook"];
+    let name = normalized(name);
+    highest(|word| name.ends_with(word) && !AMBIGUOUS.contains(&word)) >= Some(Likely)
 }
 
 /// Returns the highest certainty of the words in a name. A short word counts only at the end.

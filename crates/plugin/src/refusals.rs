@@ -36,7 +36,7 @@ pub async fn run(args: &RefusalsArgs, target: &Target) -> Result<ExitCode, Error
     let pod = brokers::pod(&server, &name, 0).await?;
     if !brokers::checks_logins(&pod) {
         return Err(Error::Usage(format!(
-            "no proxy checks logins in pod {}: set auth.enabled, auth.mechanism: scram and auth.mode: Audit",
+            "no proxy checks logins in pod {}: set auth.enabled and auth.mode: Audit",
             pod.name_any()
         )));
     }

@@ -46,7 +46,7 @@ impl Tls {
     ) -> anyhow::Result<Self> {
         let http = acceptor(identity, WebPkiClientVerifier::no_client_auth())?;
         let clients = if mutual {
-            let verifier = ClientVerifier::new(certificate.roots(), broker)?;
+            let verifier = ClientVerifier::new(&certificate, broker)?;
             acceptor(identity, Arc::new(verifier))?
         } else {
             http.clone()

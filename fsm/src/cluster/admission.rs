@@ -90,7 +90,8 @@ impl Candidate {
         let is_empty = !has_history && memberships.all(|it| *it == Membership::Unknown);
         if let Some(accepted) = &mut self.accepted
             && self.clusters
-            && self.requested.replicas == 1
+            // Several standalone brokers are refused anyway, with the advice to run one.
+            && (self.requested.replicas == 1 || !self.capabilities.clustering)
             && is_empty
         {
             (accepted.replicas, accepted.tls) = (1, self.requested.tls);
@@ -200,7 +201,11 @@ fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
 
 fn broker_cannot_serve_tls(c: &Candidate) -> Option<String> {
     (c.requested.tls && !c.capabilities.tls && !c.capabilities.uses_tls_proxy()).then(|| {
-        format!("Rivven {} is not known to serve TLS between brokers: set replicas to 1, with version {NEWEST}", c.requested.version)
+        let remedy = unless_given(c, &format!("set replicas to 1, with version {NEWEST}"));
+        format!(
+            "Rivven {} is not known to serve TLS between brokers{remedy}",
+            c.requested.version
+        )
     })
 }
 
@@ -210,10 +215,16 @@ fn broker_cannot_authenticate(c: &Candidate) -> Option<String> {
     }
     (c.requested.auth && !c.capabilities.auth).then(|| {
         format!(
-            "Rivven {} has no way to create a user, and the proxy checks logins for one broker of version {NEWEST} only: set version to that, with one replica",
-            c.requested.version
+            "Rivven {} has no way to create a user, and the proxy checks logins for one broker of version {NEWEST} only{}",
+            c.requested.version,
+            unless_given(c, "set version to that, with one replica")
         )
     })
+}
+
+/// Returns the advice to run one released broker, unless the refusal of several brokers gives it already.
+fn unless_given(c: &Candidate, remedy: &str) -> String {
+    broker_cannot_cluster(c).map_or_else(|| format!(": {remedy}"), |_| String::new())
 }
 
 fn prerequisite_missing(c: &Candidate) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use crate::facts::is_checkpoint;
 use crate::pattern::matches;
-use crate::status::{Finding, Reason};
+use crate::status::{Cause, Finding, Reason};
 
 /// How many bytes of topic patterns are matched for one RivvenConnect, which may have 10,000 long patterns.
 /// This bounds the time of a reconcile.
@@ -79,9 +79,43 @@ impl SharedGroups {
         matched: &[String],
         (other, theirs): (&str, Subscription<'_>),
     ) {
-        let is_done = self.findings.len() == MAX_LISTED || self.work > MAX_WORK;
-        if is_done || own.group != theirs.group {
-            return;
+        if self.findings.len() < MAX_LISTED
+            && let Some(topic) = self.find(own, matched, theirs, |_| true)
+        {
+            self.findings.push(format!(
+                "sink {sink} and sink {other} both read topic {topic} as consumer group {}",
+                own.group
+            ));
+        }
+    }
+
+    /// Like [`Self::compare`], but refuses the sink, unless it has `accepted` settings that share the topic already.
+    pub fn refusal(
+        &mut self,
+        (own, accepted): (Subscription<'_>, Option<Subscription<'_>>),
+        matched: &[String],
+        (other, theirs): (&str, Subscription<'_>),
+    ) -> Option<Cause> {
+        let accepted = accepted.filter(|it| it.group == own.group);
+        let is_new = |topic: &str| !accepted.is_some_and(|it| it.reads(topic));
+        let topic = self.find(own, matched, theirs, is_new)?;
+        let message = format!(
+            "consumerGroup: sink {other} also reads topic {topic} as consumer group {}, so each would skip the records that the other has delivered; set another group",
+            own.group
+        );
+        Some(Cause::new(Reason::ConnectorRefused, message))
+    }
+
+    /// Returns a topic that both sinks read as the same group, and that `counts`.
+    fn find<'a>(
+        &mut self,
+        own: Subscription<'a>,
+        matched: &'a [String],
+        theirs: Subscription<'a>,
+        counts: impl Fn(&str) -> bool,
+    ) -> Option<&'a String> {
+        if self.work > MAX_WORK || own.group != theirs.group {
+            return None;
         }
         let patterns = own.topics.iter().chain(theirs.topics);
         let work: usize = patterns.clone().map(|it| it.len() + WORK_PER_PATTERN).sum();
@@ -90,12 +124,7 @@ impl SharedGroups {
             self.work += work;
             self.work <= MAX_WORK
         });
-        if let Some(topic) = affordable.find(|topic| theirs.reads(topic) && own.reads(topic)) {
-            self.findings.push(format!(
-                "sink {sink} and sink {other} both read topic {topic} as consumer group {}",
-                own.group
-            ));
-        }
+        affordable.find(|topic| theirs.reads(topic) && own.reads(topic) && counts(topic))
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {

@@ -31,5 +31,5 @@ pub(crate) use pod_fault::SCHEDULING_GRACE;
 pub use pod_fault::pod_fault;
 pub use presence::{Prerequisite, Presence};
 pub use stateful_set::{Outdated, StatefulSet};
-pub(crate) use volume::PERCENT_STEP;
+pub use volume::PERCENT_STEP;
 pub use volume::{Claim, Figures, RejectedRequest, Resize, Usage, percent, quantity};

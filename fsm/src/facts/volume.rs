@@ -110,7 +110,7 @@ pub struct Figures {
 }
 
 /// The granularity of reported percentages. The exact number would change the status with every record.
-pub(crate) const PERCENT_STEP: u32 = 5;
+pub const PERCENT_STEP: u32 = 5;
 
 /// How full a volume is, rounded down to a multiple of `PERCENT_STEP`.
 ///

@@ -121,16 +121,19 @@ fn finished(observed: &Observation, done: &Outcome) -> Intent<Step> {
     } = done;
     let records = count(written, "record");
     let were = if *written == 1 { "was" } else { "were" };
+    let deleted = done.deleted.map_or_else(String::new, |it| {
+        format!(", and the broker had deleted {it} of them all")
+    });
     let message = if (*written, *there) == (0, 0) {
         // The record counts are lost if the Job's pod is deleted, because only the pod reports them.
         "the restore succeeded but reported no records: the backup holds none, or its pod was deleted before the result was read".to_owned()
     } else if done.dry_run {
         format!(
-            "{records} would be written, {there} already exist; set spec.dryRun to false to write them"
+            "{records} would be written, {there} already exist{deleted}; set spec.dryRun to false to write them"
         )
     } else {
         format!(
-            "{records} {were} written, {there} already existed; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
+            "{records} {were} written, {there} already existed{deleted}; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
         )
     };
     let record = observed.unrecorded.clone().map(Step::RecordResult);

@@ -31,9 +31,18 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::SinkWouldDeliver,
         refuses: |observed| {
-            let sinks = list(&sinks_before_start(observed)?.matching)?;
+            let sinks = sinks_before_start(observed)?;
+            let of_copies = list(&sinks.matching).map(|it| {
+                format!("{it}: choose a name in spec.rename that no pattern matches, or add the exact topic to that sink if it should deliver them")
+            });
+            let why = of_copies.or_else(|| {
+                Some(format!(
+                    "{}: disable these sinks, or scale their RivvenConnect to 0, until the restore has finished; or select other topics in spec.topics",
+                    list(&sinks.running)?
+                ))
+            })?;
             Some(format!(
-                "the restored records would be delivered as new ones, because {sinks}: choose a name in spec.rename that no pattern matches, or add the exact topic to that sink if it should deliver them"
+                "the restored records would be delivered as new ones, because {why}"
             ))
         },
     },
@@ -42,7 +51,7 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
         refuses: |observed| {
             let why = sinks_before_start(observed)?.unknown.as_ref()?;
             Some(format!(
-                "a sink may deliver the renamed topics, and that cannot be checked, because {why}: see docs/run/teams.md#namespaces-that-cannot-be-read"
+                "a sink may deliver the restored topics, and that cannot be checked, because {why}: see docs/run/teams.md#namespaces-that-cannot-be-read"
             ))
         },
     },

@@ -28,6 +28,9 @@ pub struct Outcome {
     pub there: u64,
     /// Written records that lost their headers.
     pub headers_lost: u64,
+    /// Restored records that the broker had deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<u64>,
     /// Nothing was written.
     pub dry_run: bool,
     /// The [`RequestedSpec::what`] that the Job ran with.
@@ -41,11 +44,13 @@ impl Outcome {
     }
 }
 
-/// The sinks that would deliver a topic under a new name that the restore has not begun to write.
+/// The sinks that would deliver a topic that the restore has not begun to write.
 #[derive(Clone, Debug, Default)]
 pub struct Sinks {
-    /// Those whose patterns match it, as text for a message.
+    /// Those whose patterns match its new name, as text for a message.
     pub matching: Vec<String>,
+    /// Those that run, and may read it under its own name.
+    pub running: Vec<String>,
     /// Why there may be more.
     pub unknown: Option<String>,
 }

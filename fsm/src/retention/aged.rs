@@ -55,6 +55,12 @@ impl Aged {
         };
         (until > self.first).then_some(until)
     }
+
+    /// Returns the first record if all are older than `before`, but the last offsets have no record to prove that.
+    pub fn oldest_before_gap(&self, before: Millis) -> Option<Dated> {
+        self.oldest
+            .filter(|it| it.at < before && self.cut.is_none() && self.last.is_empty())
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::aged::Millis;
-use crate::facts::{PERCENT_STEP, is_checkpoint};
+use crate::facts::is_checkpoint;
 use crate::pattern::matches;
 use crate::status::{Cause, Finding, Reason};
 
@@ -14,8 +14,6 @@ const USUAL_DELAY: Millis = 120_000;
 const JITTER: Millis = 10_000;
 /// A margin for clock skew, because the times in a backup's status come from another node's clock.
 const CLOCK_MARGIN: Millis = 60_000;
-/// The usage, in percent, from which no record waits for a sink.
-const NO_ROOM: u32 = 80;
 const MAX_LISTED: usize = 5;
 
 /// A backup that retention waits for.
@@ -48,6 +46,8 @@ pub enum Progress {
     },
     /// It is not continuous. Its last complete run has all records from before this time.
     Runs(Option<Millis>),
+    /// The same, if retention waits for it only while the volume has room.
+    RunsWhileRoom(Option<Millis>),
 }
 
 impl AwaitedBackup {
@@ -74,7 +74,7 @@ impl AwaitedBackup {
                 let recorded = recoverable_until.filter(counts).map(with_margin);
                 caught_up.filter(counts).max(recorded)
             }
-            Progress::Runs(until) => until.map(with_margin),
+            Progress::Runs(until) | Progress::RunsWhileRoom(until) => until.map(with_margin),
         }
     }
 
@@ -87,8 +87,11 @@ impl AwaitedBackup {
             ),
             Progress::Continuous { .. } => format!("the continuous backup {name} has saved them"),
             Progress::Runs(_) => format!(
-                "the next run of backup {name} has saved them, unless you set storage.deleteExpired of the RivvenCluster"
+                "the next run of backup {name} has saved them, even if the volume fills, unless you set storage.deleteExpired of the RivvenCluster"
             ),
+            Progress::RunsWhileRoom(_) => {
+                format!("the next run of backup {name} has saved them, or the volume is filling")
+            }
         }
     }
 }
@@ -103,14 +106,6 @@ impl Backups {
         let saving = self.0.iter().filter(|backup| backup.saves(topic));
         saving.min_by_key(|backup| (backup.saved_until(), &backup.name))
     }
-}
-
-/// Whether expired records may wait for a sink. A stopped sink must neither fill the volume nor make it grow.
-///
-/// `used` is the percentage in the cluster's status, which is rounded down, and `expands_at` that of `autoExpand`.
-pub fn has_room_to_wait(used: Option<u32>, expands_at: Option<u32>) -> bool {
-    let limit = expands_at.map_or(NO_ROOM, |it| it.min(NO_ROOM));
-    used.is_some_and(|it| it.saturating_add(PERCENT_STEP) <= limit)
 }
 
 /// The expired records of a topic that wait for sinks.

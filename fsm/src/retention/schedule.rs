@@ -353,7 +353,7 @@ impl Schedule {
     }
 
     /// How long to wait before the next check. It is at most `resync`, because nothing notifies the
-    /// controller of a changed limit.
+    /// controller of a new topic.
     pub fn wait(&self, now: Millis, resync: Duration) -> Duration {
         let left = Duration::from_millis(self.next.saturating_sub(now).try_into().unwrap_or(0));
         let least = if self.sizes.is_behind() {

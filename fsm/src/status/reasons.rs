@@ -347,8 +347,8 @@ reasons! {
     Warning: AdoptionNotAllowed needs action => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or create this object again with another `topicName`.",
     /// The topic is being created.
     NoAlert: TopicCreating => "Wait.",
-    /// The released broker kept the records of a deleted topic with the same name. The operator is deleting those
-    /// records.
+    /// The released broker kept the records of an earlier topic with the same name. The operator adopts those records
+    /// if it knows that nobody has deleted them, and otherwise deletes them.
     NoAlert: OldRecords => "Wait.",
     /// Partitions are being added.
     NoAlert: PartitionsGrowing => "Wait.",
@@ -601,9 +601,9 @@ reasons! {
     Warning: ProtectionOff [Risk, SettingsApplied] => "Provide what the message names. If you do not want the protection, remove its settings.",
     /// A field or an annotation is accepted, but has no effect.
     NoAlert: SettingIgnored [Notice, SettingsApplied] => "Provide what the message names, or remove the setting.",
-    /// A sink's topic pattern matches the new name of a restored topic, so the sink would deliver the old records
-    /// again.
-    Warning: SinkWouldDeliver needs action => "Choose another name in `rename`, such as `restored.TOPIC`. If the sink should deliver these records, add the exact topic to its `topics`.",
+    /// A sink would deliver the restored records again: either it runs and may read a selected topic, or its pattern
+    /// matches the new name of a topic.
+    Warning: SinkWouldDeliver needs action => "Stop the sink until the restore has finished. For a renamed topic, choose another name in `rename`, such as `restored.TOPIC`. If the sink should deliver these records, add the exact topic to its `topics`.",
     /// Another cluster has taken over this cluster's backup archive. No record is lost, but new records are not backed
     /// up.
     Warning: ArchiveTakenOver needs action => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
@@ -611,7 +611,7 @@ reasons! {
     /// claim is lost. The present StatefulSet stays.
     Warning: VolumeUnprotected [Risk, RebuildComplete] => "Change the admission policy or permission that the message names, or remove the finalizer that it names. The operator then replaces the StatefulSet, which restarts no broker.",
     /// `externalAccess` would let anybody read and delete every record, so its Services lead to no broker.
-    Warning: ExternalAccessBlocked needs action [Risk, SettingsApplied] => "Require logins with `auth`, or client certificates with `tls.clientCaSecretName`. Or restrict the clients with `externalAccess.loadBalancerSourceRanges` or `networkPolicy.clientsFrom`. To admit anybody, set `externalAccess.withoutLogin: true`.",
+    Warning: ExternalAccessBlocked needs action [Risk, SettingsApplied] => "Require logins with `auth`, or client certificates with `tls.clientCaSecretName`. Or restrict the clients with `externalAccess.loadBalancerSourceRanges`. To admit anybody, set `externalAccess.withoutLogin: true`.",
     /// Expired records are kept, because a sink has not delivered them and the volume has room.
     NoAlert: WaitingForSink [Notice, ExpiredRecordsSaved] => "Fix or start the sink. If you disable or remove it instead, retention deletes the records.",
 }

@@ -215,7 +215,19 @@ fn on_cluster(observed: &Observation, uid: &str, applies_all: bool) -> Intent<St
         Reported::Present {
             partitions, config, ..
         } => on_topic(observed, *partitions, config, applies_all),
-        Reported::LeftOver { offsets } => {
+        Reported::LeftOver {
+            may_be_deleted: false,
+            ..
+        } => act(
+            observed,
+            Phase::Upgrading.if_served(observed.meta.last_phase),
+            Reason::OldRecords,
+            format!(
+                "topic {topic} has older records that nobody has deleted, and is being adopted"
+            ),
+            [Step::AdoptRecords],
+        ),
+        Reported::LeftOver { offsets, .. } => {
             let message = format!(
                 "deleting the records that a deleted topic with the same name left in topic {topic}"
             );
@@ -351,7 +363,7 @@ fn rules_in_brokers(observed: &Observation) -> Option<Finding> {
         Acls::Anybody => (
             ConditionStatus::False,
             Reason::AuthenticationOff,
-            "the cluster does not check logins, so access rules have no effect: set auth.enabled and auth.rbac.enabled of the RivvenCluster",
+            "the cluster does not check logins, so access rules have no effect: set auth.enabled, auth.rbac.enabled and auth.mode of the RivvenCluster; the mode Audit locks no client out",
         ),
         Acls::Missing => (
             ConditionStatus::False,

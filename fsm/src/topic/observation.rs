@@ -43,6 +43,9 @@ pub enum Reported {
     LeftOver {
         /// Partitions, each with the offset before which records belong to the earlier topic.
         offsets: Vec<(u32, u64)>,
+        /// The earlier topic may have been deleted without a proxy that saved the deletion. Otherwise nobody has
+        /// asked to lose these records.
+        may_be_deleted: bool,
     },
 }
 

@@ -27,6 +27,8 @@ pub enum Step {
         /// Partitions, each with the offset before which records are deleted.
         offsets: Vec<(u32, u64)>,
     },
+    /// Keeps the records of an earlier topic that nobody has deleted, as those of an adopted topic.
+    AdoptRecords,
     /// Adds partitions up to this number.
     Grow { partitions: u32 },
     /// Changes these keys of the topic's configuration.

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use proptest::prelude::*;
-use rivven_fsm::pattern::matches;
+use rivven_fsm::pattern::{matches, overlap};
 use rivven_fsm::schedule;
 
 use crate::runner;
@@ -27,6 +27,29 @@ fn pattern_matching_agrees_with_the_backtracking_reference() {
         Ok(())
     });
     outcome.unwrap();
+}
+
+#[test]
+fn patterns_overlap_exactly_if_a_name_matches_both() {
+    let words = |letters: &str, most: usize| {
+        let mut all = vec![String::new()];
+        for length in 0..most {
+            let longest = all.clone().into_iter().filter(|it| it.len() == length);
+            all.extend(
+                longest.flat_map(|it| letters.chars().map(move |next| format!("{it}{next}"))),
+            );
+        }
+        all
+    };
+    let (patterns, names) = (words("ab*", 3), words("ab", 6));
+    for one in &patterns {
+        for other in &patterns {
+            let expected = names
+                .iter()
+                .any(|it| matches(one, it) && matches(other, it));
+            assert_eq!(overlap(one, other), expected, "{one} {other}");
+        }
+    }
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub(crate) fn observe(
         in_force.spec.storage.rebuild.as_ref(),
         live.cluster.annotations(),
     );
-    rebuild.on_node_loss = settings.and_then(api::Rebuild::node_loss_delay);
+    rebuild.on_node_loss = settings.and_then(|it| it.node_loss_delay(live.has_new_defaults));
     let automatic = settings.and_then(api::Rebuild::automatic_delay);
     rebuild.mode = Some(automatic.map_or(Mode::OnRequest, Mode::Automatic));
     rebuild.requested = all.has(annotations::REBUILD);

@@ -125,6 +125,13 @@ impl Checker<'_> {
             SecretError::Missing(name) if tls.client_ca_secret_name.as_ref() == Some(name) => {
                 Unusable::Missing(error.prerequisite("tls.clientCaSecretName"))
             }
+            // No client trusts a CA yet.
+            SecretError::Missing(_)
+                if self.live.own_set().is_none() && self.live.own_map().is_none() =>
+            {
+                let field = "tls.certSecretName (remove it to use the operator's CA)";
+                Unusable::Missing(error.prerequisite(field))
+            }
             SecretError::Missing(_) => Unusable::Missing(error.prerequisite("tls.certSecretName")),
             _ => Unusable::Missing(error.prerequisite("tls")),
         })?;

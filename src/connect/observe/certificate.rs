@@ -1,6 +1,7 @@
 //! Compares the TLS settings of the workers with those of their brokers.
 
 use chrono::{DateTime, Utc};
+use rivven_broker_client::tls::Identity;
 use rivven_fsm::certificate::Validity;
 
 use super::secrets::secret_data;
@@ -13,6 +14,7 @@ use crate::connect::render::tls::WorkerTls;
 use crate::connect::render::translate::SecretData;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
+use crate::names;
 use crate::observer::Observer;
 use crate::shared::broker_tls::BrokerTls;
 
@@ -48,6 +50,10 @@ pub(super) async fn observe(
         // With an issuer, workers get the brokers' own CA.
         Ok(expiry) if is_issued => (expiry, None),
         Ok(expiry) => (expiry, distrust(&data, &brokers, now)),
+    };
+    let problem = match problem {
+        None => refusal_by_proxy(observer, connect, (&data, &brokers), now).await,
+        found => found,
     };
     Ok(Some(Validity {
         is_issued,
@@ -87,6 +93,24 @@ fn client_expiry(
         (None, None) if !brokers.is_mutual() => Ok(Expiry::default()),
         _ => Err("a client certificate needs both tls.crt and tls.key".to_owned()),
     }
+}
+
+/// The cluster's ConfigMap does not tell the clients' CAs from the broker's, so this needs their Secret. The cluster
+/// reports it if that cannot be read.
+async fn refusal_by_proxy(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    (data, brokers): (&SecretData, &BrokerTls),
+    now: DateTime<Utc>,
+) -> Option<String> {
+    let (secret, (namespace, _)) = (brokers.proxy_client_ca.as_ref()?, connect.target());
+    let identity = Identity::of_secret(data.get("tls.crt")?, data.get("tls.key")?).ok()?;
+    let clients = secret_data(observer, namespace, secret).await.ok()??;
+    identity.refusal_by_proxy(
+        clients.get(names::AUTHORITIES_KEY)?,
+        &brokers.server_name,
+        now,
+    )
 }
 
 /// Returns why workers would refuse the brokers. Without `ca.crt`, they get the brokers' own CA.

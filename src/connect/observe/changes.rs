@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kube::ResourceExt;
+use rivven_broker_client::secret_words::is_credential;
 use rivven_fsm::connect::Connector;
 use rivven_fsm::connect::choice::{Change, ConnectorFacts, Inputs};
 use rivven_fsm::facts::Cluster;
@@ -16,7 +17,6 @@ use super::workers::running;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SourceConnector, Table};
-use crate::connect::render::checks::is_credential;
 use crate::connect::render::translate::SecretData;
 use crate::connect::render::webhook;
 use crate::k8s::key::ObjectKey;

@@ -15,7 +15,7 @@ use super::secrets::Secrets;
 use super::slots::Claims;
 use super::topics::{check_name, read_by, rules};
 use super::view::{enabled_connectors, source_id};
-use super::{server_ids, webhooks};
+use super::{groups, server_ids, webhooks};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::connect::render::checks;
@@ -53,7 +53,9 @@ impl Checks<'_> {
     ) -> Outcome {
         let (connect, spec) = (self.connect, &self.connect.spec);
         let rules = rules(self.scope.observer, connect, cluster, topics);
-        let mut forbidden = access.forbidden(connect);
+        let caches = &self.scope.observer.caches;
+        let mut forbidden = groups::refusals(caches, connect, self.scope.accepted, self.matched);
+        forbidden.extend(access.forbidden(connect));
         let completed = self.scope.existing.completed(spec);
         let claims = Claims::of(self.scope, connect, |it| self.secret(&source_id(it)).ok());
         let mut outcome = Outcome {

@@ -1,5 +1,6 @@
 //! Refuses the settings that a connector lacks, or that its worker cannot run.
 
+use rivven_broker_client::secret_words::is_credential;
 use rivven_fsm::status::{Cause, Reason};
 use serde_json::Value;
 
@@ -10,23 +11,6 @@ use crate::api::RivvenConnectSpec;
 use crate::api::connect::BUNDLED;
 use crate::api::connectors::{SnapshotMode, SourceConnector, Table};
 
-/// The suffixes of credential keys, in lower case and without separators.
-const CREDENTIALS: [&str; 14] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "secret",
-    "token",
-    "apikey",
-    "accesskey",
-    "accountkey",
-    "secretkey",
-    "privatekey",
-    "credentials",
-    "credentialsjson",
-    "authorization",
-    "cookie",
-];
 /// The placeholders that `topicRouting` allows.
 const PLACEHOLDERS: &[&str] = &["database", "schema", "table"];
 
@@ -143,11 +127,6 @@ pub(super) fn sink_needs(connector: &str) -> &'static [&'static str] {
         "s3" => &["bucket"],
         _ => &[],
     }
-}
-
-pub(crate) fn is_credential(key: &str) -> bool {
-    let key = key.to_ascii_lowercase().replace(['_', '-', '.'], "");
-    CREDENTIALS.iter().any(|ending| key.ends_with(ending))
 }
 
 pub(super) fn required(config: &Node, keys: &[&str]) -> Result<(), Cause> {

@@ -1,8 +1,8 @@
 //! Finds risks in a spec that cause a warning but do not stop a connector.
 
+use rivven_broker_client::secret_words::is_credential;
 use serde_json::Value;
 
-use super::checks::is_credential;
 use super::connector_type::ConnectorType;
 use super::image::{LAST_TESTED, has_released_name, is_newer};
 use crate::api::RivvenConnectSpec;
@@ -77,6 +77,7 @@ fn find<'a>(path: &mut Vec<&'a str>, value: &'a Value, found: &mut Vec<String>) 
         }
     };
     match value {
+        Value::String(text) if text.contains("PRIVATE KEY-----") => report(path, found),
         // A URL with credentials.
         Value::String(text) if without_secrets(text, &[]) != *text => report(path, found),
         Value::Array(items) => items.iter().for_each(|item| find(path, item, found)),

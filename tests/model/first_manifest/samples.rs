@@ -18,7 +18,7 @@ use crate::tls::install_certificate_kind;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/samples");
 
-fn read(file: &str) -> String {
+pub(super) fn read(file: &str) -> String {
     fs::read_to_string(format!("{FOLDER}/{file}")).unwrap()
 }
 
@@ -45,7 +45,7 @@ fn objects(file: &str) -> Vec<Value> {
     }
 }
 
-fn apply(world: &World, mut object: Value) {
+pub(super) fn apply(world: &World, mut object: Value) {
     // The model's proxy serves only a cluster of this name.
     if object["kind"] == "RivvenCluster" {
         object["metadata"]["name"] = json!("x");

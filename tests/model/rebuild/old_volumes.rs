@@ -35,6 +35,11 @@ async fn use_interim_volume(world: &World) {
             &json!({ "partitions": partitions, "deleteOnRemove": true }),
         )
     };
+    // With a proxy that saves deletions, the operator would look for no leftovers.
+    world.edit("pods", "rivven-x-0", |it| {
+        let annotations = it["metadata"]["annotations"].as_object_mut().unwrap();
+        assert!(annotations.remove("rivven.io/disk-guard").is_some());
+    });
     world.apply(topic("grown", 1));
     world.apply_and_settle(topic("recreated", 2)).await;
     world.fleet.publish("recreated", 0, 1, None);
@@ -45,7 +50,8 @@ async fn use_interim_volume(world: &World) {
         ("grown", "rivven.io/topic-grown-from"),
         ("recreated", "rivven.io/topic-made-at"),
     ] {
-        assert!(world.get(TOPICS, name)["metadata"]["annotations"][annotation].is_string());
+        let found = world.get(TOPICS, name)["metadata"]["annotations"].take();
+        assert!(found[annotation].is_string(), "{name}: {found}");
     }
     assert_eq!(world.fleet.stored("recreated", 0), 0);
 }

@@ -1,4 +1,4 @@
-//! A restore under a new name waits while a sink's pattern would deliver it.
+//! A restore waits while a sink would deliver its records again.
 
 use rivven_sim::{Behaviour, Fault};
 use serde_json::{Value, json};
@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{PUBLISHES, RESTORES, made, published, publishes_end, restore, shown};
 use crate::level::few;
 use crate::one_broker::running;
+use crate::support::connects::CONNECTS;
 use crate::support::{World, assert_message, assert_phase, changed, condition, connect, until};
 
 const COPY: &str = "prices.eu-restored";
@@ -17,7 +18,9 @@ fn sink(topics: &[&str]) -> Value {
 }
 
 fn renamed(name: &str, dry_run: bool) -> Value {
-    restore(&json!({ "rename": { "prices.eu": name }, "dryRun": dry_run }))
+    restore(
+        &json!({ "topics": { "include": ["prices.eu"] }, "rename": { "prices.eu": name }, "dryRun": dry_run }),
+    )
 }
 
 async fn with_topic() -> World {
@@ -46,12 +49,58 @@ async fn a_copy_that_a_pattern_matches_waits_until_the_sink_lists_it() {
     assert_eq!(made(&world), 0);
     world.apply(sink(&["prices.*", COPY]));
     finished(&world).await;
+}
 
-    for under_original_name in [restore(&json!({})), renamed("prices.eu", false)] {
+#[tokio::test(start_paused = true)]
+async fn a_restore_waits_for_a_running_sink_exactly_if_that_may_read_a_selected_topic() {
+    let world = with_topic().await;
+    world.apply_and_settle(sink(&["prices.*"])).await;
+    let include = |pattern: &str| json!({ "topics": { "include": [pattern] } });
+    for (spec, waits) in [
+        (json!({}), true),
+        (include("*.eu"), true),
+        (renamed("prices.eu", false)["spec"].take(), true),
+        (include("orders*"), false),
+        (json!({ "topics": { "exclude": ["pri*"] } }), false),
+        (json!({ "dryRun": true }), false),
+    ] {
+        world.apply_and_settle(restore(&spec)).await;
+        assert_eq!(
+            shown(&world)["reason"] == "SinkWouldDeliver",
+            waits,
+            "{spec}"
+        );
         world.delete(RESTORES, "r");
         world.settle().await.unwrap();
-        world.apply(under_original_name);
-        finished(&world).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_begins_once_its_sink_is_stopped_and_then_no_longer_waits() {
+    for (field, stopped) in [
+        ("/spec/replicas", json!(0)),
+        ("/spec/sinks/0/enabled", json!(false)),
+    ] {
+        let world = with_topic().await;
+        publishes_end(&world.sim, Behaviour::Ok);
+        world.apply_and_settle(sink(&["prices.eu"])).await;
+        world.apply_and_settle(restore(&json!({}))).await;
+        assert_message(
+            &shown(&world),
+            "sink log of RivvenConnect default/p reads prices.eu",
+        );
+        assert_eq!(made(&world), 0);
+
+        let running = world.get(CONNECTS, "p")["spec"].take();
+        world.edit(CONNECTS, "p", |it| {
+            *it.pointer_mut(field).unwrap() = stopped
+        });
+        until(&world, "a Job", |_| made(&world) == 1).await;
+        world.edit(CONNECTS, "p", |it| it["spec"] = running);
+        world.settle().await.unwrap();
+        world.delete("jobs.batch", PUBLISHES);
+        world.settle().await.unwrap();
+        assert_eq!(made(&world), 2);
     }
 }
 

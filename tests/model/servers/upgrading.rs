@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::shell::{edit, run, stored};
 
 const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
+const LOCKED_OUT: &str = "Changes that can lock clients out";
 const RUNNING: &str = "Defaults that change for running clusters";
 const CLUSTERS: &str = "Defaults of new clusters";
 const TOPICS: &str = "Defaults of new topics";
@@ -33,7 +34,7 @@ fn with_cluster(fixture: &str, spec: &Value) -> Vec<Value> {
 
 #[test]
 fn every_command_is_tested_and_accepts_a_kubernetes_without_objects() {
-    let headings = [RUNNING, CLUSTERS, TOPICS, CONNECTORS, WORKER];
+    let headings = [LOCKED_OUT, RUNNING, CLUSTERS, TOPICS, CONNECTORS, WORKER];
     assert_eq!(blocks(CHANGELOG, "bash").len(), headings.len());
     for heading in headings {
         assert_finds(heading, &[], &[]);
@@ -52,7 +53,7 @@ fn external_access_is_found_exactly_if_the_operator_blocks_it() {
         (ranges(json!(["192.0.2.0/24", "0.0.0.0/0"])), true),
         (listed(false), true),
         (ranges(json!(["192.0.2.0/24"])), false),
-        (listed(true), false),
+        (listed(true), true),
         (json!({ "auth": { "enabled": true } }), false),
         (
             json!({ "tls": { "enabled": true, "clientCaSecretName": "ca" } }),
@@ -64,13 +65,28 @@ fn external_access_is_found_exactly_if_the_operator_blocks_it() {
         let mut objects = with_cluster("default-connects", &external);
         edit(&mut objects, "RivvenCluster", "x", &json!({ "spec": spec }));
         let expected = is_blocked.then_some("default/x: externalAccess");
-        assert_finds(RUNNING, &objects, expected.as_slice());
+        // Release 0.2.0 took the list of clients for a protection.
+        let heading = if spec == listed(true) {
+            LOCKED_OUT
+        } else {
+            RUNNING
+        };
+        assert_finds(heading, &objects, expected.as_slice());
 
         let cluster = objects.iter().find(|it| it["kind"] == "RivvenCluster");
         let cluster: RivvenCluster = serde_json::from_value(cluster.unwrap().clone()).unwrap();
         let exposure = cluster.spec.exposure();
         assert_eq!(exposure == Some(Exposure::Blocked), is_blocked, "{spec}");
     }
+}
+
+#[test]
+fn mutual_tls_is_found_unless_the_broker_has_a_ca_of_its_own() {
+    let mut tls = json!({ "enabled": true, "clientCaSecretName": "ca" });
+    let with = |tls: &Value| with_cluster("default-cluster", &json!({ "tls": tls }));
+    assert_finds(LOCKED_OUT, &with(&tls), &[]);
+    tls["issuerRef"] = json!({ "name": "shared" });
+    assert_finds(LOCKED_OUT, &with(&tls), &["default/x: clientCaSecretName"]);
 }
 
 #[test]

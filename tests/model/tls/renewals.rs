@@ -226,3 +226,37 @@ async fn a_certificate_without_client_auth_starts_a_cluster_but_replaces_only_an
         reports_missing_client_auth(&world).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connect_is_warned_of_a_certificate_that_only_the_brokers_ca_has_issued() {
+    let (ca, clients) = (Ca::new("shared"), Ca::new("clients"));
+    let world: World = World::started();
+    world.secret("clients", &[("ca.crt", &clients.pem())]);
+    world.secret("brokers", &ca.issue(&[PODS]).data());
+    world.apply(cluster(&json!({ "tls": mutual("brokers") })));
+    as_wanted(&world).await;
+    for (index, (by, name, is_warned)) in [
+        (&clients, "worker", false),
+        (&ca, "worker", true),
+        (&ca, PODS, false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let secret = format!("worker-{index}");
+        world.secret(&secret, &by.issue(&[name]).trusting(&ca.pem()).data());
+        let source = json!({ "name": "a", "connector": "datagen", "topic": "t" });
+        let tls = json!({ "enabled": true, "certSecretName": secret });
+        world.apply(crate::support::connect(
+            &json!({ "sources": [source], "tls": tls }),
+        ));
+        world.pass(60).await;
+        let status = world.status(crate::support::connects::CONNECTS, "p");
+        assert_eq!(
+            status.to_string().contains("the CA of the broker"),
+            is_warned,
+            "{status:#}"
+        );
+        assert_eq!(status["running"], "1/1");
+    }
+}

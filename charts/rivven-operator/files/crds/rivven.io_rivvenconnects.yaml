@@ -1582,6 +1582,7 @@ spec:
                       - latest
                       - earliest
                       - timestamp
+                      - null
                       nullable: true
                       type: string
                     startTime:
@@ -1733,6 +1734,7 @@ spec:
                           - never
                           - when_needed
                           - initial_only
+                          - null
                           nullable: true
                           type: string
                         tables:
@@ -1819,6 +1821,7 @@ spec:
                           - never
                           - when_needed
                           - initial_only
+                          - null
                           nullable: true
                           type: string
                         tables:
@@ -2292,10 +2295,8 @@ spec:
                       description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: >-
-                        The ID to set in the annotation. If there is no ID, confirm by deleting the
-                        annotation.
-                      nullable: true
+                      default: ""
+                      description: The ID that the annotation must name.
                       type: string
                     message:
                       description: Human-readable description of what is confirmed.
@@ -2492,6 +2493,7 @@ spec:
                 - Upgrading
                 - Degraded
                 - Terminating
+                - null
                 nullable: true
                 type: string
               ready:

@@ -121,6 +121,7 @@ spec:
                     - compact
                     - delete,compact
                     - compact,delete
+                    - null
                     nullable: true
                     type: string
                   compressionType:
@@ -350,6 +351,7 @@ spec:
                 - Upgrading
                 - Degraded
                 - Terminating
+                - null
                 nullable: true
                 type: string
               reason:

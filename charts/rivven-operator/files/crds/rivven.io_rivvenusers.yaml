@@ -297,6 +297,7 @@ spec:
                 - Upgrading
                 - Degraded
                 - Terminating
+                - null
                 nullable: true
                 type: string
               quota:

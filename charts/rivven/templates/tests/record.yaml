@@ -11,7 +11,7 @@
 {{- $isNew = dig "metadata" "annotations" "rivven.io/new-defaults" "" . }}
 {{- end }}
 {{- end }}
-{{- $login := and $auth.enabled (or (eq (toString $auth.mechanism) "scram") (dig "rbac" "enabled" $isNew $auth)) }}
+{{- $login := and $auth.enabled (or (eq ($auth.mechanism | default "scram") "scram") (dig "rbac" "enabled" $isNew $auth)) }}
 {{- $isDefaultVersion := and (eq ($spec.version | default "latest") "latest") (not $spec.image) }}
 {{- $login = and $login (or $isDefaultVersion (contains "0.0.22" (print $spec.version $spec.image))) }}
 {{- /* The output of `helm template` and kustomize is applied with its hooks, so it must not have the administrator.

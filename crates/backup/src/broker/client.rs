@@ -83,7 +83,7 @@ impl Broker {
         Self::connect_with(self.address(), &self.0.transport.access).await
     }
 
-    /// A second connection, which the proxy takes for an application's: it also gets uncommitted records.
+    /// A second connection, to which the proxy also gives uncommitted records.
     pub(crate) async fn unfiltered(&self) -> Result<Self> {
         let link = &self.0.transport;
         let mut other =

@@ -374,6 +374,13 @@ impl Run<'_> {
                 "{topic}: {} records {will} written, {} were there",
                 count.written, count.there
             )?;
+            if count.deleted > 0 {
+                writeln!(
+                    text,
+                    "{topic}: the broker had deleted the oldest {} of these records",
+                    count.deleted
+                )?;
+            }
         }
         let missed = self.missed(&source).await?;
         let until = source
@@ -393,6 +400,7 @@ impl Run<'_> {
             "written": sum(|count| count.written),
             "there": sum(|count| count.there),
             "headersLost": sum(|count| count.headers_lost),
+            "deleted": sum(|count| count.deleted),
         });
         printer.brief(&with_missed(brief, missed.as_ref()))
     }

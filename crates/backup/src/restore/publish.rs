@@ -59,6 +59,8 @@ pub(crate) struct Count {
     pub written: u64,
     /// Those of them that had headers, and have none now.
     pub headers_lost: u64,
+    /// Those of both runs that the broker had deleted.
+    pub deleted: u64,
 }
 
 /// Topics of the broker hold something else than the first of the saved records.
@@ -110,6 +112,10 @@ pub(crate) async fn restore(
         point: source.name.clone(),
         ..Published::default()
     };
+    for (name, (saved, _)) in &chosen.topics {
+        let count = published.topics.entry(name.clone()).or_default();
+        count.deleted = source.deleted(saved).await?;
+    }
     if dry_run {
         for (name, (_, topic)) in &chosen.topics {
             let there = places
@@ -123,14 +129,8 @@ pub(crate) async fn restore(
                 .iter()
                 .map(|partition| partition.records)
                 .sum();
-            published.topics.insert(
-                name.clone(),
-                Count {
-                    there,
-                    written: saved - there,
-                    headers_lost: 0,
-                },
-            );
+            let count = published.topics.entry(name.clone()).or_default();
+            (count.there, count.written) = (there, saved - there);
         }
         return Ok(published);
     }

@@ -1,6 +1,6 @@
 //! Reads the records of a state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -59,6 +59,8 @@ pub(crate) struct Restorable {
     pub name: String,
     pub state: State,
     pub passed: Unreadable,
+    /// By topic and partition, where the broker's records began, if this state also has earlier ones.
+    pub(super) deleted_before: BTreeMap<(String, u32), u64>,
     pub(super) archive: Archive,
     pub(super) entries: Vec<Entry>,
 }
@@ -101,13 +103,14 @@ impl Restorable {
             );
             oldest
         };
-        let mut trims = Vec::new();
+        let (mut trims, mut deleted_before) = (Vec::new(), BTreeMap::new());
         for (of, history) in state.partitions_mut() {
             if matches!(
                 moment,
                 Moment::NewestWithExpired | Moment::UntilWithExpired(_)
             ) {
-                history.start = history.base.start;
+                let start = std::mem::replace(&mut history.start, history.base.start);
+                deleted_before.insert((of.0.to_owned(), of.1), start);
             }
             // The broker had given out the offsets of the records that could not be read.
             if history.base.error.is_some() && !history.closed {
@@ -122,6 +125,7 @@ impl Restorable {
             name,
             state,
             passed: Unreadable::default(),
+            deleted_before,
             archive: archive.clone(),
             entries,
         })
@@ -160,6 +164,7 @@ impl Restorable {
             name,
             state,
             passed: Unreadable::default(),
+            deleted_before: BTreeMap::new(),
             archive: archive.clone(),
             entries,
         })
@@ -329,6 +334,18 @@ impl Restorable {
             unpacker.add(index, start..end, blocks).await?;
         }
         Ok(())
+    }
+
+    /// How many records of a topic the broker had already deleted, on request or because they had expired.
+    pub async fn deleted(&self, topic: &str) -> Result<u64> {
+        let mut count = 0;
+        let partitions = (topic.to_owned(), 0)..=(topic.to_owned(), u32::MAX);
+        for ((_, number), &start) in self.deleted_before.range(partitions) {
+            if start > self.history((topic, *number))?.start {
+                count += self.before((topic, *number), start).await?;
+            }
+        }
+        Ok(count)
     }
 
     /// How many records of a partition stand before an offset.

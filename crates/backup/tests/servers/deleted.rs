@@ -95,3 +95,23 @@ async fn a_deleted_topic_hides_no_missed_records_of_a_successor_on_another_volum
         assert_eq!(lacks(&site, &until).await, Some(2));
     }
 }
+
+#[tokio::test]
+async fn a_restore_into_a_broker_counts_the_records_that_the_broker_had_deleted() {
+    let (site, broker) = (Site::new(), shop().await);
+    site.create(&broker, "").await;
+    publish(&broker, "orders", 2).await;
+    save(&site, &broker, true).await;
+    broker.expire("orders", 4).await;
+    publish(&broker, "orders", 1).await;
+    save(&site, &broker, true).await;
+    let restore = format!(
+        "restore --target {} --topics orders --rename orders=copy",
+        broker.address
+    );
+    for options in ["--dry-run", ""] {
+        let result = site.read(&format!("{restore} {options}")).await.json();
+        let copy = &result["topics"]["copy"];
+        assert!(copy["written"] == 6 && copy["deleted"] == 4, "{copy}");
+    }
+}

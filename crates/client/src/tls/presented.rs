@@ -22,8 +22,8 @@ static SYSTEM_ROOTS: LazyLock<Certificates> =
 
 /// The certificate that brokers present, and the CAs that they and their clients trust. It has no key.
 ///
-/// Brokers have one CA file for both peers and clients (read in the released source), so mutual TLS
-/// accepts a certificate from either CA.
+/// Brokers have one CA file for both peers and clients (read in the released source), so without a proxy,
+/// mutual TLS accepts a certificate from either CA.
 #[derive(Clone)]
 pub struct Presented {
     chain: Certificates,
@@ -32,6 +32,7 @@ pub struct Presented {
     client_authorities: Option<Certificates>,
     source: Source,
     roots: Arc<RootCertStore>,
+    client_roots: Arc<RootCertStore>,
     /// The file in which one certificate ends on the line where the next begins. The parser skips that one.
     joined: Option<&'static str>,
 }
@@ -105,6 +106,7 @@ impl Presented {
         let clients = client_authorities.as_deref().unwrap_or_default();
         Ok(Self {
             roots: store("ca.crt", &[&authorities, clients].concat())?,
+            client_roots: store("ca.crt of the clients", clients)?,
             chain,
             authorities,
             client_authorities,
@@ -128,6 +130,11 @@ impl Presented {
         self.roots.clone()
     }
 
+    /// Only the CAs of the clients.
+    pub fn client_roots(&self) -> Arc<RootCertStore> {
+        self.client_roots.clone()
+    }
+
     /// Whether the brokers' CA is a root of this system.
     pub fn has_system_root(&self) -> bool {
         self.source == Source::System
@@ -140,7 +147,7 @@ impl Presented {
 
     /// Whether the certificate has the name `host`.
     pub fn covers(&self, host: &str) -> bool {
-        self.verify_name(host).is_ok()
+        verify_name(&self.chain, host).is_ok()
     }
 
     /// The name that clients verify: the `internal` one, or else the first that the certificate has.
@@ -179,7 +186,7 @@ impl Presented {
     pub fn problem(&self, host: &str, now: DateTime<Utc>) -> Option<String> {
         let verified = self
             .verify_server(now)
-            .and_then(|()| self.verify_name(host));
+            .and_then(|()| verify_name(&self.chain, host));
         Some(match (verified.err()?, self.joined) {
             (Error::UnknownIssuer, Some(file)) => format!(
                 "{file} has two certificates without a line break between them: add one before -----BEGIN"
@@ -253,12 +260,41 @@ impl Presented {
             time,
         )
     }
+}
 
-    fn verify_name(&self, host: &str) -> Result<(), Error> {
-        let name = ServerName::try_from(host).map_err(|_| Error::MalformedDnsIdentifier)?;
-        EndEntityCert::try_from(self.chain.first().ok_or(Error::BadDer)?)?
-            .verify_is_valid_for_subject_name(&name)
+impl Identity {
+    /// Returns why the proxy of the `broker` refuses this certificate of a trusted CA. `clients` is the clients' `ca.crt`.
+    pub fn refusal_by_proxy(
+        &self,
+        clients: &[u8],
+        broker: &str,
+        now: DateTime<Utc>,
+    ) -> Option<String> {
+        let (file, chain) = ("ca.crt of the clients", self.chain());
+        let roots = store(file, &pem::authorities(file, clients).ok()?).ok()?;
+        let verified = verify(
+            chain,
+            &roots.roots,
+            KeyUsage::client_auth(),
+            fields::unix_time(now),
+        );
+        let is_stranger = matches!(
+            verified,
+            Err(Error::UnknownIssuer | Error::InvalidSignatureForPublicKey)
+        );
+        (is_stranger && verify_name(chain, broker).is_err()).then(|| {
+            format!(
+                "tls.crt is from {}, the CA of the broker, whose proxy refuses such clients once it has restarted with version 0.3.0 or later: have it issued by the CA in the cluster's tls.clientCaSecretName, or add its CA there",
+                explain::issuer(chain)
+            )
+        })
     }
+}
+
+fn verify_name(chain: &[CertificateDer<'_>], host: &str) -> Result<(), Error> {
+    let name = ServerName::try_from(host).map_err(|_| Error::MalformedDnsIdentifier)?;
+    EndEntityCert::try_from(chain.first().ok_or(Error::BadDer)?)?
+        .verify_is_valid_for_subject_name(&name)
 }
 
 /// Whether a name has the form `POD.SERVICE-headless.NAMESPACE.svc`, with any cluster domain.

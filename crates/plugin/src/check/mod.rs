@@ -273,16 +273,12 @@ fn security(seen: &Seen) -> Vec<Point> {
         "Set tls.enabled. `kubectl rivven plan -f FILE` names the clients that must change."
     };
     let clients = if able.auth {
-        Point::new(
-            "Clients log in",
-            spec.auth.enabled,
-            "Set auth.enabled, with a mechanism.",
-        )
+        Point::new("Clients log in", spec.auth.enabled, "Set auth.enabled.")
     } else {
         Point::new(
             "Clients log in or present a certificate",
             spec.authenticates_clients(),
-            "Set auth.enabled with a mechanism, and auth.mode to Audit and later to Enforce. Or, with TLS on, set tls.clientCaSecretName.",
+            "Set auth.enabled, and auth.mode to Audit and later to Enforce. Or, with TLS on, set tls.clientCaSecretName.",
         )
     };
     vec![

@@ -49,7 +49,7 @@ impl Seen {
             .log_segment_bytes
             .or(accepted.config.log_segment_bytes);
         let has_rules_by_default = self.cluster.has_new_defaults() && accepted.auth.has_rules();
-        requested.auth = requested.auth.with_rules_by_default(has_rules_by_default);
+        requested.auth = requested.auth.with_defaults(has_rules_by_default);
         self.accepted.is_some() && requested != *accepted
     }
 

@@ -45,10 +45,7 @@ pub async fn section(
     };
     let mut lines = Vec::from_iter(logins(
         &running.auth(),
-        &after
-            .spec
-            .auth
-            .with_rules_by_default(running.has_new_defaults()),
+        &after.spec.auth.with_defaults(running.has_new_defaults()),
         &after.name_any(),
     ));
     let before = Mode::of(&running.spec);

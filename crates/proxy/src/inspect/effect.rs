@@ -37,7 +37,7 @@ impl Effect {
             // It must be small, because it is kept for as long as the connection.
             Request::Handshake { client_id, .. }
                 if size <= HEAD
-                    && Peer::named(client_id) == Peer::Application
+                    && Peer::named(client_id).is_spared_faults()
                     && !is_announcement(request) =>
             {
                 Self::Handshake

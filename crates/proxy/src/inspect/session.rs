@@ -122,7 +122,7 @@ impl<'a, S: Stream> Session<'a, S> {
             Box::pin(broker.insist(&Request::Ping)).await?;
         }
         loop {
-            let may_reconnect = needs_workarounds && self.peer == Peer::Application;
+            let may_reconnect = needs_workarounds && self.peer.is_spared_faults();
             if self.pending.is_none() {
                 tokio::select! {
                     biased;

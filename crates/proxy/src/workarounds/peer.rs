@@ -6,7 +6,10 @@
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Peer {
+    /// It gets only committed records, unless it asks for the others. Most clients cannot ask for a level.
     Application,
+    /// A backup's second connection, which reads as an application does, but must see open transactions.
+    Probe,
     /// Backups and sinks get only committed records. Their partitions end before the first open
     /// transaction, or they would pass the records that are held back as a gap.
     Copier,
@@ -20,17 +23,23 @@ impl Peer {
     pub(crate) fn named(client_id: &str) -> Self {
         match client_id {
             "rivven-backup" | "rivven-worker" => Self::Copier,
+            "rivven-backup-probe" => Self::Probe,
             "rivven-worker-source" => Self::Examiner,
             "rivven-operator" => Self::Operator,
             _ => Self::Application,
         }
     }
 
+    /// Whether the workarounds hide a restart of the broker, and the gaps in a partition.
+    pub(crate) const fn is_spared_faults(self) -> bool {
+        matches!(self, Self::Application | Self::Probe)
+    }
+
     pub(super) fn reads_committed(self, isolation_level: Option<u8>) -> bool {
         match self {
-            Self::Application => isolation_level == Some(1),
+            Self::Application => matches!(isolation_level, None | Some(1)),
             Self::Copier => true,
-            Self::Examiner | Self::Operator => false,
+            Self::Probe | Self::Examiner | Self::Operator => false,
         }
     }
 }

@@ -90,7 +90,7 @@ impl Reading<'_> {
         let fetch = self.fetch;
         if fetch.isolation_level != Some(END_OF_GAP) {
             let count = fetch.count.min(MAX_RECORDS);
-            let passes_gaps = fetch.peer == Peer::Application && count > 0;
+            let passes_gaps = fetch.peer.is_spared_faults() && count > 0;
             let page = self.next_page(count, passes_gaps).await?;
             let messages = Vec::new();
             return Ok(page.unwrap_or(Page::Answer(Response::Messages { messages })));

@@ -13,14 +13,17 @@ use crate::support::pod::assert_serves;
 use crate::support::pod::{HOST, Pod, from_now};
 
 #[tokio::test]
-async fn mutual_tls_admits_only_valid_certificates_of_both_cas() {
+async fn mutual_tls_admits_only_valid_certificates_of_the_clients_ca_or_for_the_broker() {
     let pod = Pod::new();
     let (proxy, _broker) = pod.start().await;
     assert!(!tcp(1, pod.listen).await.ping().await);
     proxy.logs("127.0.0.1: the client sent plaintext").await;
     for (identity, admitted) in [
         (Some(pod.client_ca.issue(&[HOST])), true),
+        (Some(pod.client_ca.issue(&["application"])), true),
         (Some(pod.ca.issue(&[HOST])), true),
+        // The broker's CA may be an issuer that others share.
+        (Some(pod.ca.issue(&["stranger"])), false),
         // A backup presents the broker's renewed certificate, even if that is not served.
         (Some(pod.ca.issue_server_only(&[HOST])), true),
         (Some(pod.ca.issue_server_only(&["web.example.com"])), false),

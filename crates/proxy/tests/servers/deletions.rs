@@ -15,6 +15,7 @@ use crate::support::client::{Client, handshake};
 use crate::support::pod::Pod;
 
 const CANARY: &str = "rivven-operator-canary-uid";
+const DELETED_PARTITIONS: u32 = 900;
 const NOTHING: [u64; 0] = [];
 
 /// A pod whose topic `orders` has the offsets 0 to 4.
@@ -110,6 +111,15 @@ async fn no_reader_gets_deleted_records_after_a_restart() {
 async fn a_segment_of_deleted_records_is_freed_once_it_is_closed_although_nobody_reads() {
     let (pod, _proxy, mut broker) = start().await;
     pod.stranger().await.ok(&delete_before(5)).await;
+    // If these were checked too, the turn of `orders` would come only after minutes.
+    let mut stream = pod.stranger().await;
+    stream
+        .ok(&create_topic("deleted", DELETED_PARTITIONS))
+        .await;
+    for partition in 0..DELETED_PARTITIONS {
+        stream.ok(&publish("deleted", partition, "x")).await;
+    }
+    stream.ok(&delete_topic("deleted")).await;
     let folder = broker.data.path().join("orders/partition-0");
     let segment = |base: u64| folder.join(format!("{base:020}.log"));
     // As the volume check does when space is short.
@@ -117,6 +127,24 @@ async fn a_segment_of_deleted_records_is_freed_once_it_is_closed_although_nobody
     fs::write(segment(5), "").unwrap();
     broker.restart().await;
     eventually("the free space", async || !segment(0).exists()).await;
+}
+
+#[tokio::test]
+async fn the_deletion_of_a_topic_frees_its_closed_segments_unless_it_is_managed() {
+    for (list, is_freed) in [("", true), ("orders", false)] {
+        let (pod, _proxy, mut broker) = start().await;
+        let folder = broker.data.path().join("orders/partition-0");
+        let segment = |base: u64| folder.join(format!("{base:020}.log"));
+        broker.process.kill();
+        fs::write(segment(5), "").unwrap();
+        broker.restart().await;
+        named(&pod, "rivven-operator")
+            .await
+            .ok(&managed(list))
+            .await;
+        pod.stranger().await.ok(&delete_topic("orders")).await;
+        assert_eq!(segment(0).exists(), !is_freed);
+    }
 }
 
 #[tokio::test]

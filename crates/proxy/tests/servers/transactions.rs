@@ -4,11 +4,11 @@ use std::fs;
 
 use rivven_protocol::{Request, Response};
 use rivven_test_support::wait::{eventually, in_time};
-use rivven_test_support::wire::{publish, receive, send};
+use rivven_test_support::wire::{consume, publish, receive, send};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::access::{assert_contains, idempotent};
-use crate::support::client::{Client, tcp};
+use crate::support::client::{Client, handshake, tcp};
 use crate::support::pod::Pod;
 
 const JOURNAL: &str = "state/transactions.jsonl";
@@ -97,6 +97,37 @@ async fn an_unanswered_record_is_hidden_but_no_equal_one_that_is_acknowledged() 
         let _proxy = pod.start_proxy().await;
         pod.stranger().await.ok(&equal).await;
         assert_eq!(committed(&pod).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn only_a_backups_probe_and_an_explicit_request_get_aborted_and_open_records() {
+    let pod = Pod::inspecting();
+    let _running = pod.start_with_orders().await;
+    transact(&pod, "Commit").await;
+    transact(&pod, "Abort").await;
+    let mut open = pod.stranger().await;
+    open.ok(&request("Begin", 2, None)).await;
+    open.ok(&idempotent((2, 0), 0, 1)).await;
+    for (client, level, expected) in [
+        ("python", None, 1),
+        ("rust", Some(0), 3),
+        ("rivven-backup-probe", None, 3),
+    ] {
+        let mut stream = pod.stranger().await;
+        stream.ok(&handshake(client)).await;
+        let mut fetch = consume("orders", 0, 0);
+        if let Request::Consume {
+            isolation_level, ..
+        } = &mut fetch
+        {
+            *isolation_level = level;
+        }
+        let answer = stream.ok(&fetch).await;
+        assert!(
+            matches!(&answer, Response::Messages { messages } if messages.len() == expected),
+            "{client}: {answer:?}"
+        );
     }
 }
 

@@ -11,6 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::sinks::webhook;
+use crate::support::backup::Archive;
 use crate::support::broker::Broker;
 use crate::support::process::{data_directory, output, until};
 use crate::support::receiver::{Receiver, accept};
@@ -114,6 +115,25 @@ async fn a_sink_neither_repeats_nor_skips_records_after_a_broker_restart_or_rest
     worker.process.signal(Signal::CONT);
     let bodies = received(&receiver, "8").await;
     assert!(bodies.ends_with(&["7".into(), "8".into()]), "{bodies:?}");
+}
+
+#[tokio::test]
+async fn after_the_restore_of_a_deleted_topic_a_stopped_sink_delivers_only_what_it_had_not() {
+    let (broker, archive) = (Broker::start().await, Archive::new());
+    let receiver = Receiver::start(accept).await;
+    broker.publish("t", 0, ["1", "2"]).await;
+    let worker = Worker::sink(&broker, &webhook(&receiver, "t"));
+    broker.drained("g", "t").await;
+    drop(worker);
+    broker.publish("t", 0, ["3", "4"]).await;
+    archive.create(&broker);
+    broker
+        .request(Request::DeleteTopic { name: "t".into() })
+        .await;
+    archive.restore_into(&broker);
+
+    let _worker = Worker::sink(&broker, &webhook(&receiver, "t"));
+    assert_eq!(received(&receiver, "4").await, ["1", "2", "3", "4"]);
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ fn how_to_delete(disk: &GuardedDisk, observed: &Observation) -> Option<String> {
     };
     if files.is_deleted {
         return Some(format!(
-            "create a RivvenTopic for the deleted topic {topic} with as many partitions as it had, which deletes its leftover records{restart}"
+            "create a RivvenTopic for the deleted topic {topic} with as many partitions as it had, which frees its deleted records{restart}"
         ));
     }
     let first = if observed.retention.enforcement.as_ref()?.scope.is_none() {

@@ -9,6 +9,7 @@ use crate::cluster::observation::{Observation, OpenFiles, ProxyReport};
 use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::{objects, restore};
 use crate::cluster::retry;
+use crate::facts::Admission;
 use crate::phase::Kind;
 use crate::retention::{hold_finding, kept_records};
 use crate::status::{ConditionType, Confirmation, Finding, Reason, Record};
@@ -147,8 +148,18 @@ pub(crate) fn explain(cause: Finding, observed: &Observation) -> Finding {
             if fails && observed.spec.capabilities.clustering && !observed.membership.formed =>
         {
             let seen = format!("no released Rivven can form a cluster; {}", cause.summary());
-            Finding::new(cause.reason(), seen)
-                .with_action(format!("to run the released broker, set {edit}"))
+            let finding = Finding::new(cause.reason(), seen);
+            match &observed.admission.outcome {
+                // That refusal has the rest of the edit.
+                Admission::Kept(all)
+                    if all
+                        .iter()
+                        .any(|it| it.reason == Reason::BrokerCannotCluster) =>
+                {
+                    finding
+                }
+                _ => finding.with_action(format!("to run the released broker, set {edit}")),
+            }
         }
         _ if cause.reason() == Reason::RestoreFailed && restore::is_retried(observed) => {
             let seen = format!("{}; another attempt follows", cause.text());
@@ -294,13 +305,17 @@ pub(crate) fn unused_claims(observed: &Observation) -> Option<Finding> {
         .filter(|it| it.ordinal >= observed.spec.replicas && it.pod.is_none());
     let claims = surplus.filter_map(|it| it.claim.as_ref());
     let unused = claims.filter(|it| it.ours && !it.deleting && it.empty_since.is_none());
-    let names: Vec<&str> = unused.map(|it| it.name.as_str()).collect();
+    let (bound, unbound): (Vec<_>, Vec<_>) = unused.partition(|it| it.bound || it.volume.is_some());
+    let (claims, state, with) = if bound.is_empty() {
+        (unbound, "that never had a volume", "")
+    } else {
+        (bound, "may hold records", " with those records")
+    };
+    let names: Vec<&str> = claims.iter().map(|it| it.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         let command = format!("kubectl delete pvc -n {namespace} {}", names.join(" "));
-        Finding::note(
-            Reason::ScalingIn,
-            "volume claims are left that no broker uses, and may hold records",
-        )
-        .with_action(format!("to delete them with those records: {command}"))
+        let seen = format!("volume claims are left that no broker uses, and {state}");
+        Finding::note(Reason::ScalingIn, seen)
+            .with_action(format!("to delete them{with}: {command}"))
     })
 }

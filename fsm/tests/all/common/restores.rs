@@ -14,6 +14,7 @@ pub fn restored(what: &str, dry_run: bool) -> Outcome {
         written: 10,
         there: 0,
         headers_lost: 1,
+        deleted: None,
         dry_run,
         what: what.to_owned(),
     }

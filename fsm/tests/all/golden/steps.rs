@@ -71,7 +71,7 @@ fn of_topics() -> Vec<StepPolicy> {
         uid: String::new(),
     };
     rules!(topic::Step:
-        Claim { cluster_uid }, Create { partitions, assignments, is_first_creation }, Empty { offsets }, Grow { partitions },
+        Claim { cluster_uid }, Create { partitions, assignments, is_first_creation }, Empty { offsets }, AdoptRecords, Grow { partitions },
         Configure { entries }, DeleteTopic, HandOver { to: next }, RemoveFinalizer { reason: Reason::TopicKept },
     )
 }

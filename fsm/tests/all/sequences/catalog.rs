@@ -83,7 +83,7 @@ properties! {
     NoEarlyRebuild: "A volume is given up only when its node has been dead for the delay, and a backup can replace it.",
     LoginFirst: "No pod or application gets a login before the proxy accepts it.",
     RevokedFirst: "A user is gone only when the proxy has dropped its login.",
-    CopiesStayUndelivered: "No restore begins under a new name that a sink's pattern may match.",
+    CopiesStayUndelivered: "No restore begins while a sink may deliver its records again.",
     RunsOnce: "No connector runs on two workers, and no finished Job runs again.",
     ResultsAreRecorded: "The result of a Job is recorded before any other step of its kind, and before its Job is ended.",
     StopsTakeEffect: "`replicas: 0` and the removal of a connector take effect whatever cannot be read.",

@@ -58,6 +58,7 @@ impl World for Restore {
         "the spec becomes risky" => (w.observed.archive_job.not_allowed, w.observed.archive_job.on_broker_volume) = (vec![text()], Some(text())),
         "a Secret is deleted" => w.observed.prerequisites = secret(Some(false)),
         "a sink's pattern matches the new name" => w.observed.sinks.matching = vec![text()],
+        "a sink runs" => w.observed.sinks.running = vec![text()],
         "a namespace with sinks becomes unreadable" => w.observed.sinks.unknown = Some(text()),
         "the object is deleted with --cascade=orphan" => { w.observed.deletion = true; w.is_orphaning = true; },
         "the object is deleted" => w.observed.deletion = true,
@@ -167,7 +168,9 @@ impl World for Restore {
                 );
                 checks.require(
                     CopiesStayUndelivered,
-                    observed.sinks.matching.is_empty() && observed.sinks.unknown.is_none(),
+                    observed.sinks.matching.is_empty()
+                        && observed.sinks.running.is_empty()
+                        && observed.sinks.unknown.is_none(),
                 );
                 checks.require(OnlyOwnObjects, !self.is_name_taken);
                 checks.require(
@@ -182,7 +185,7 @@ impl World for Restore {
     fn repair(&mut self) {
         self.observed.requested.problems.clear();
         self.observed.requested.unsupported.clear();
-        (self.observed.sinks.matching, self.observed.sinks.unknown) = (Vec::new(), None);
+        self.observed.sinks = rivven_fsm::restore::Sinks::default();
         (self.observed.cluster, self.observed.prerequisites) = (ready_cluster(1), Vec::new());
         (self.observed.archive_job.login, self.is_name_taken) = (PolicySync::Confirmed, false);
     }

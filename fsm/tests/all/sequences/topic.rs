@@ -285,6 +285,7 @@ impl World for Topic {
             None => Reported::Absent,
             Some(it) if it.has_old_records => Reported::LeftOver {
                 offsets: vec![(0, 1)],
+                may_be_deleted: true,
             },
             Some(it) => Reported::Present {
                 partitions: it.partitions,
@@ -374,7 +375,7 @@ impl World for Topic {
                     has_old_records: *is_first_creation && self.has_leftovers,
                 });
             }
-            (Step::Empty { .. }, Some(it)) => {
+            (Step::Empty { .. } | Step::AdoptRecords, Some(it)) => {
                 checks.require(RecordsStay, std::mem::take(&mut it.has_old_records));
             }
             (Step::Grow { partitions }, Some(it)) => {

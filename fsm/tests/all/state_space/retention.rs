@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rivven_fsm::retention::{
-    AwaitedBackup, Backups, Expired, Kept, KeptTopics, Listed, Log, Millis, Permission,
-    Preconditions, Progress, Rules, Schedule, Scope, Undelivered, has_room_to_wait,
+    AwaitedBackup, Backups, Expired, Filling, Kept, KeptTopics, Listed, Log, Millis, Permission,
+    Preconditions, Progress, Rules, Schedule, Scope, Share, Undelivered,
 };
 use rivven_fsm::status::Reason;
 
@@ -157,16 +157,19 @@ fn records_count_as_backed_up_only_by_the_current_backup_pod_and_for_its_topics(
 }
 
 #[test]
-fn records_wait_for_a_sink_only_while_the_usage_is_known_and_below_both_thresholds() {
-    assert!(!has_room_to_wait(None, None));
-    // The reported usage is rounded down, so 70 stands for up to 74.
-    for (expands_at, most) in [(None, 75), (Some(95), 75), (Some(60), 55), (Some(72), 65)] {
-        for used in (0..=100).step_by(5) {
-            assert_eq!(
-                has_room_to_wait(Some(used), expands_at),
-                used <= most,
-                "{used} {expands_at:?}"
-            );
+fn there_is_room_only_while_the_usage_is_known_and_below_every_threshold() {
+    let share = |used| Share { used, total: 100 };
+    for (expands_at, limit) in [(None, 80), (Some(95), 80), (Some(60), 60)] {
+        for used in (0..=100).map(Some).chain([None]) {
+            for topics in [None, Some(79), Some(80)] {
+                let filling = Filling {
+                    file_system: used.map(share),
+                    topics: topics.map(share),
+                    expands_at,
+                };
+                let expected = used.is_some_and(|it| it < limit) && topics != Some(80);
+                assert_eq!(filling.has_room(), expected, "{filling:?}");
+            }
         }
     }
 }

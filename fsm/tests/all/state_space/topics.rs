@@ -18,10 +18,13 @@ fn seen() -> Vec<topic::Reported> {
         topic::Reported::NotAsked,
         topic::Reported::Unknown { why: text() },
         topic::Reported::Absent,
-        topic::Reported::LeftOver {
-            offsets: vec![(0, 7)],
-        },
     ];
+    seen.extend(
+        [false, true].map(|may_be_deleted| topic::Reported::LeftOver {
+            offsets: vec![(0, 7)],
+            may_be_deleted,
+        }),
+    );
     for partitions in [2, 3, 4] {
         for replication in [None, Some(1), Some(2)] {
             for value in [None, Some("1"), Some("2")] {
@@ -61,8 +64,9 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
                 nth == 0 && this && free && o.owners.other_owner.is_none() && o.deletion.is_none()
             }
             topic::Step::Create { .. } => claimed && absent && o.owners.other_owner.is_none(),
-            topic::Step::Empty { .. } => {
-                mine && matches!(o.reported, topic::Reported::LeftOver { .. })
+            topic::Step::Empty { .. } | topic::Step::AdoptRecords => {
+                let deletes = *step != topic::Step::AdoptRecords;
+                mine && matches!(o.reported, topic::Reported::LeftOver { may_be_deleted, .. } if may_be_deleted == deletes)
                     && o.owners.other_owner.is_none()
                     && o.deletion.is_none()
             }

@@ -30,6 +30,7 @@ specs:
   RivvenRestore:
     clusterRef: { name: x }
     source: { url: "s3://archive/x" }
+    topics: { exclude: [changes] }
 
 # By the name of a field, where its type does not give a wrong value.
 wrong:

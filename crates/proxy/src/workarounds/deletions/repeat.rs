@@ -8,7 +8,7 @@ use anyhow::Result;
 use rivven_broker_client::Partition;
 use rivven_protocol::Request;
 
-use super::requests::{Deletions, bounds};
+use super::requests::{Deletions, bounds, topics};
 use super::store::Start;
 use crate::upstream::{self, Upstream};
 use crate::version::Version;
@@ -124,11 +124,14 @@ impl Deletions {
         broker: SocketAddrV4,
         version: &Version,
     ) -> Result<()> {
-        let partitions = self.store.partitions();
+        let mut partitions = self.store.partitions();
         if partitions.is_empty() || !version.needs_workarounds().await? {
             return Ok(());
         }
         let (mut broker, mut has_forgotten) = (Upstream::in_background(broker).await?, false);
+        // The starts of deleted topics stay for good, and would fill the sample.
+        let existing = topics(&mut broker).await?;
+        partitions.retain(|it| existing.contains(&it.topic));
         for checked in 0..partitions.len() {
             if checked == SAMPLE && !has_forgotten {
                 break;

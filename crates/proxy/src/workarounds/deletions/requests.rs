@@ -111,16 +111,27 @@ impl Deletions {
         let awaits_list = self.managed.lock().is_none();
         let awaits_list = awaits_list && has_operator(broker).await?;
         let ends = ends(topic, broker).await?;
+        let may_be_managed = || match &*self.managed.lock() {
+            _ if peer == Peer::Operator => false,
+            Some(managed) => managed.contains(topic),
+            None => awaits_list,
+        };
+        let is_final = !may_be_managed();
+        // No request reaches the segments of a deleted topic, so they are freed first.
+        if is_final && !ends.is_empty() {
+            let request = Request::DeleteRecords {
+                topic: topic.to_owned(),
+                partition_offsets: ends.iter().map(|(&index, it)| (index, it.offset)).collect(),
+            };
+            self.delete_records(&request, broker).await?;
+        }
         let name = topic.to_owned();
         let answer = broker.ask(&Request::DeleteTopic { name }).await?;
         if !matches!(answer, Response::TopicDeleted) {
             return Ok(answer);
         }
-        let may_be_managed = match &*self.managed.lock() {
-            _ if peer == Peer::Operator => false,
-            Some(managed) => managed.contains(topic),
-            None => awaits_list,
-        };
+        // A list may have arrived meanwhile, and has not decided this deletion.
+        let may_be_managed = !is_final && may_be_managed();
         self.store.update(topic, |deleted| {
             if may_be_managed {
                 // Its RivvenTopic may just have been deleted, which only the next list shows.
@@ -179,8 +190,15 @@ fn raise(starts: &mut Starts, to: Starts) {
 }
 
 async fn has_operator(broker: &mut Upstream) -> Result<bool> {
+    Ok(topics(broker)
+        .await?
+        .iter()
+        .any(|it| canary::is_reserved(it)))
+}
+
+pub(super) async fn topics(broker: &mut Upstream) -> Result<HashSet<String>> {
     match broker.insist(&Request::ListTopics).await? {
-        Response::Topics { topics } => Ok(topics.iter().any(|it| canary::is_reserved(it))),
+        Response::Topics { topics } => Ok(topics.into_iter().collect()),
         other => bail!("the broker does not list its topics: {other:?}"),
     }
 }

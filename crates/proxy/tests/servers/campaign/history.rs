@@ -8,7 +8,7 @@
 //! | `sent` | may be stored, but only all or none |
 //! | `acked` | were acknowledged, or committed |
 //! | `read` | were returned to the group, with `read_committed` |
-//! | `fetched` | were returned to the Python consumer, which has no isolation level |
+//! | `fetched` | were returned to the Python consumer, which sends no isolation level |
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};

@@ -96,11 +96,6 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
             ByServer("exclude each other"),
         ),
         (
-            "auth.enabled",
-            json!(true),
-            ByServer("auth.enabled needs a mechanism"),
-        ),
-        (
             "auth",
             json!({ "enabled": true, "mechanism": "scram", "mode": "Warn" }),
             ByServer("Audit"),

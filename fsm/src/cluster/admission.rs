@@ -192,9 +192,10 @@ pub const GUARD_TABLE: &[Guard<Candidate>] = &[
 
 fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
     (c.requested.replicas > 1 && !c.capabilities.clustering).then(|| {
+        let version = (c.requested.version != NEWEST).then(|| format!(", with version {NEWEST}"));
         format!(
-            "Rivven {} runs standalone only, so {} brokers would be {} unrelated stores: set replicas to 1, with version {NEWEST}",
-            c.requested.version, c.requested.replicas, c.requested.replicas
+            "Rivven {} runs standalone only, so {} brokers would be {} unrelated stores: set replicas to 1{}",
+            c.requested.version, c.requested.replicas, c.requested.replicas, version.unwrap_or_default()
         )
     })
 }

@@ -30,13 +30,15 @@ pub(super) fn resolve(spec: &mut RivvenClusterSpec, live: &LiveCluster<'_>, allo
     }
 }
 
-/// Returns the fields to set for the released broker. `None`: the spec names a known version of
-/// another image, which is a build of its own.
+/// Returns the fields that are still to be set for the released broker. `None`: there are none, or the spec names a
+/// known version of another image, which is a build of its own.
 pub(crate) fn single_broker_edit(spec: &RivvenClusterSpec) -> Option<String> {
     let is_official = [DEFAULT_IMAGE, PUBLISHED_IMAGE].contains(&spec.image.as_str());
     let version = format!("version: {NEWEST}");
-    let mut fields = Vec::from_iter(is_official.then_some(version.as_str()));
-    fields.push("replicas: 1");
+    let lacks_version = is_official && spec.release() != NEWEST;
+    let mut fields = Vec::from_iter(lacks_version.then_some(version.as_str()));
+    fields.extend((spec.replicas != 1).then_some("replicas: 1"));
     fields.extend(spec.factors_of_one_broker());
-    (is_official || capabilities::is_unknown(spec.release())).then(|| fields.join(", "))
+    let is_advised = is_official || capabilities::is_unknown(spec.release());
+    (is_advised && !fields.is_empty()).then(|| fields.join(", "))
 }

@@ -13,7 +13,7 @@ use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::api::events::v1::Event;
 use parking_lot::Mutex;
-use rivven_broker_client::access::Policy;
+use rivven_broker_client::access::{LimitedLogins, Policy, Usage};
 use rivven_broker_client::scram::Verifier;
 use rivven_fsm::access::Proxy;
 use rivven_fsm::cluster::Object;
@@ -173,6 +173,11 @@ pub(crate) struct Access {
     pub audits_rules: bool,
     /// The last proxy that has answered is too old for quotas.
     pub lacks_quotas: bool,
+    /// That proxy does not limit what guests store.
+    pub lacks_storage_quotas: bool,
+    /// The usage of each guest namespace, as that proxy has reported it.
+    pub guests: BTreeMap<String, Usage>,
+    pub limited_logins: LimitedLogins,
     pub waiting_since: Option<Instant>,
     pub refreshed_at: Option<Instant>,
     /// What does not fit into the Secret, as `user:LOGIN` and `topic:NAME`.

@@ -132,19 +132,19 @@ spec:
                 nullable: true
                 properties:
                   consumeBytesPerSecond:
-                    description: "The bytes a second of fetched records. Default: no limit."
-                    format: uint64
-                    maximum: 9007199254740991.0
+                    description: "The bytes a second of fetched records, such as `1Mi`. Default: no limit."
                     minimum: 1024.0
                     nullable: true
-                    type: integer
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
                   produceBytesPerSecond:
-                    description: "The bytes a second of publish requests. Default: no limit."
-                    format: uint64
-                    maximum: 9007199254740991.0
+                    description: "The bytes a second of publish requests, such as `1Mi`. Default: no limit."
                     minimum: 1024.0
                     nullable: true
-                    type: integer
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
                 type: object
               roles:
                 description: "`admin`, `producer`, `consumer`, `read-only`, or roles from the cluster's `auth.rbac.configMapName`. Only users in the cluster's namespace can have roles."
@@ -263,20 +263,39 @@ spec:
                 nullable: true
                 properties:
                   consumeBytesPerSecond:
-                    description: "The bytes a second of fetched records. Default: no limit."
-                    format: uint64
-                    maximum: 9007199254740991.0
+                    description: "The bytes a second of fetched records, such as `1Mi`. Default: no limit."
                     minimum: 1024.0
+                    nullable: true
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
+                  partitions:
+                    description: "The partitions of all topics of the namespace. Needs enforced rules. Default: at most 4096."
+                    format: uint32
+                    maximum: 4294967295.0
+                    minimum: 1.0
                     nullable: true
                     type: integer
                   produceBytesPerSecond:
-                    description: "The bytes a second of publish requests. Default: no limit."
-                    format: uint64
-                    maximum: 9007199254740991.0
+                    description: "The bytes a second of publish requests, such as `1Mi`. Default: no limit."
                     minimum: 1024.0
                     nullable: true
-                    type: integer
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
+                  storageBytes:
+                    description: "The size of the closed segments of those topics, such as `10Gi`. At this size, writes to them are refused. Needs `partitions`. Default: no limit."
+                    minimum: 1024.0
+                    nullable: true
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
                 type: object
+                x-kubernetes-validations:
+                - message: >-
+                    storageBytes needs partitions, because the last segment of each partition does
+                    not count
+                  rule: "!has(self.storageBytes) || has(self.partitions)"
               needsClientCertificate:
                 description: Whether clients also need a certificate, which the user's Secret does not have.
                 type: boolean
@@ -305,19 +324,19 @@ spec:
                 nullable: true
                 properties:
                   consumeBytesPerSecond:
-                    description: "The bytes a second of fetched records. Default: no limit."
-                    format: uint64
-                    maximum: 9007199254740991.0
+                    description: "The bytes a second of fetched records, such as `1Mi`. Default: no limit."
                     minimum: 1024.0
                     nullable: true
-                    type: integer
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
                   produceBytesPerSecond:
-                    description: "The bytes a second of publish requests. Default: no limit."
-                    format: uint64
-                    maximum: 9007199254740991.0
+                    description: "The bytes a second of publish requests, such as `1Mi`. Default: no limit."
                     minimum: 1024.0
                     nullable: true
-                    type: integer
+                    pattern: >-
+                      ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                    x-kubernetes-int-or-string: true
                 type: object
               reason:
                 description: Machine-readable reason for the phase.

@@ -26,12 +26,14 @@ use crate::k8s::read_cache::MAX_AGE;
 use crate::memory::{Access, Reads};
 use crate::names;
 use crate::reconcile::{Context, ReconcileError, Reconciled, unreadable};
-use crate::shared::access::state;
+use crate::shared::access::{quotas, state};
 use crate::shared::brokers::broker_pod;
 
 const RETRY: Duration = Duration::from_secs(5);
 /// How often the Secret is read while a pod may be waiting for it.
 const WHILE_STARTING: Duration = Duration::from_secs(15);
+/// How often the proxy is asked who has reached a quota.
+const WITH_QUOTAS: Duration = Duration::from_secs(30);
 
 pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
@@ -84,11 +86,14 @@ pub(crate) async fn reconcile(
 /// Returns what the statuses of other objects depend on.
 fn outcome(access: &Access) -> impl PartialEq {
     let hashes = [&access.written, &access.confirmed].map(|it| it.as_ref().map(|it| &it.hash));
+    let guests = access.guests.iter();
+    let reached = guests.map(|(name, it)| (name, it.reached_storage(), it.reached_partitions()));
     (
         hashes,
         &access.problems,
         &access.left_out,
-        access.lacks_quotas,
+        (access.lacks_quotas, access.lacks_storage_quotas),
+        (&access.limited_logins, reached.collect::<Vec<_>>()),
     )
 }
 
@@ -136,5 +141,13 @@ async fn deliver(
         _ => {}
     }
     let next_read = is_starting.then_some(WHILE_STARTING);
-    Ok(requeue.into_iter().chain(next_read).min())
+    let written = access.written.as_ref();
+    let next_report = written
+        .filter(|it| quotas::limit_anybody(&it.policy))
+        .map(|_| WITH_QUOTAS);
+    Ok(requeue
+        .into_iter()
+        .chain(next_read)
+        .chain(next_report)
+        .min())
 }

@@ -1,11 +1,11 @@
 //! Collects the logins and the topics' rules of a cluster from the caches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kube::Resource;
 use kube::core::DeserializeGuard;
-use rivven_broker_client::access::{Grants, Policy, User};
+use rivven_broker_client::access::{Grants, Mode, Policy, User};
 use rivven_broker_client::scram::Verifier;
 use tokio::task::yield_now;
 
@@ -47,6 +47,8 @@ pub(super) struct Collector<'a> {
     topics: Entries<Grants>,
     /// Entries without a password, which only give a certificate its group.
     certificates: Entries<User>,
+    /// The namespaces that have a `RivvenTopic` on the cluster.
+    with_topics: BTreeSet<String>,
     /// Where objects of some kind cannot be read.
     unknown: Vec<Unknown>,
     problems: Vec<String>,
@@ -70,6 +72,7 @@ impl<'a> Collector<'a> {
             users: Entries::new(),
             topics: Entries::new(),
             certificates: Entries::new(),
+            with_topics: BTreeSet::new(),
             unknown: Vec::new(),
             problems: Vec::new(),
         }
@@ -215,6 +218,7 @@ impl<'a> Collector<'a> {
         }
         for (namespace, name) in objects.seen {
             yield_now().await;
+            self.with_topics.insert(namespace.clone());
             let Some(found) = caches.topics.get(&namespace, &name) else {
                 continue;
             };
@@ -298,13 +302,19 @@ impl<'a> Collector<'a> {
             .values_mut()
             .chain(self.certificates.values_mut())
         {
-            let quota = quotas::of_namespace(self.cluster, namespace);
-            user.namespace = quota.map(|_| namespace.clone());
-            policy
-                .namespaces
-                .extend(quota.map(|it| (namespace.clone(), quotas::limits(it))));
+            user.namespace = quotas::as_guest(self.cluster, namespace).map(str::to_owned);
+            let quota = quotas::of_namespace(self.cluster, namespace).unwrap_or_default();
+            let limits = quotas::limits(quota.traffic);
+            if !limits.is_empty() {
+                policy.namespaces.insert(namespace.clone(), limits);
+            }
         }
-        let of_quotas = serde_json::to_vec(&policy.namespaces).map_or(0, |it| it.len());
+        if policy.rules && policy.mode == Mode::Enforce {
+            let with_logins = self.users.values().map(|(namespace, _)| namespace);
+            policy.guests = quotas::guests(self.cluster, with_logins.chain(&self.with_topics));
+        }
+        let of_quotas = serde_json::to_vec(&(&policy.namespaces, &policy.guests));
+        let of_quotas = of_quotas.map_or(0, |it| it.len());
         let mut room =
             ROOM.saturating_sub(of_quotas + self.data.values().map(String::len).sum::<usize>());
         let requested = measure("user", &self.users).chain(measure("topic", &self.topics));

@@ -16,7 +16,7 @@ use super::common::{MetricsSpec, default_is_empty_object, defaults, is_false, is
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::DisruptionBudget;
-use super::quota::Quota;
+use super::quota::NamespaceQuota;
 use super::security::{AuthSpec, TlsSpec};
 use super::status::RivvenClusterStatus;
 
@@ -201,11 +201,11 @@ pub struct RivvenClusterSpec {
         )
     )]
     pub allowed_namespaces: Vec<String>,
-    /// The quota that the users and connectors of another namespace share, by the name of that namespace. The entry
+    /// The quota that the users, connectors and topics of another namespace share, by the name of that namespace. The entry
     /// `*` gives each namespace without an entry a quota of its own. Needs logins.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256))]
-    pub namespace_quotas: BTreeMap<String, Quota>,
+    pub namespace_quotas: BTreeMap<String, NamespaceQuota>,
     /// Who may reach the brokers.
     #[serde(default)]
     pub network_policy: NetworkPolicySpec,

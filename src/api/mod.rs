@@ -35,7 +35,7 @@ pub use crd::{crd_file, crd_yaml, crds, resource};
 pub use metadata::InheritedMetadata;
 pub use pod_template::PodTemplate;
 pub use pods::SecurityContextSpec;
-pub use quota::Quota;
+pub use quota::{ByteCount, NamespaceQuota, Quota};
 pub use restore::{RivvenRestore, RivvenRestoreSpec, RivvenRestoreStatus};
 pub use security::{AuthMechanism, TlsSpec};
 pub use status::{BrokerStatus, PlannedStep, RivvenClusterStatus, VolumeStatus};

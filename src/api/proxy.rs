@@ -1,14 +1,25 @@
 //! What a cluster's spec asks of the proxy in front of a released broker.
 
+use std::borrow::Cow;
+
 use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::pattern::matches;
 use rivven_fsm::versions::NEWEST;
 
 use super::cluster::RivvenClusterSpec;
+use super::quota::NamespaceQuota;
 use super::security::{AuthMechanism, RbacSpec};
 use crate::broker::capabilities::{may_need_workarounds, proxy_knows_protocol};
+use crate::names;
 
 impl RivvenClusterSpec {
+    /// The quota of a guest namespace, if it limits anything.
+    pub fn quota_of(&self, guest: &str) -> Option<NamespaceQuota> {
+        let all = &self.namespace_quotas;
+        let quota = all.get(guest).or(all.get(names::EVERY_NAMESPACE))?;
+        (*quota != NamespaceQuota::default()).then_some(*quota)
+    }
+
     /// Returns true if the spec requires a proxy.
     pub(crate) fn has_proxy(&self, broker: Capabilities) -> bool {
         self.tls.enabled && broker.uses_tls_proxy()
@@ -105,9 +116,14 @@ impl RbacSpec {
     /// Returns true if another namespace may use this name, or every name that this pattern matches.
     pub(crate) fn gives(&self, namespace: &str, name: &str) -> bool {
         // Only a `*` of the given pattern can match a `*` of `name`.
+        self.names_of(namespace).iter().any(|it| matches(it, name))
+    }
+
+    /// The patterns of the names that another namespace may use.
+    pub(crate) fn names_of(&self, namespace: &str) -> Cow<'_, [String]> {
         match self.names.get(namespace) {
-            Some(given) => given.iter().any(|pattern| matches(pattern, name)),
-            None => matches(&format!("{namespace}.*"), name),
+            Some(given) => given.into(),
+            None => vec![format!("{namespace}.*")].into(),
         }
     }
 }

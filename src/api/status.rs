@@ -24,6 +24,9 @@ pub struct RivvenClusterStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// The host and port at which clients inside Kubernetes reach the brokers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// The generation of the spec, while that spec is refused. If a status reports a refusal without this
     /// field, no part of the spec applies until the next edit.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -48,6 +48,12 @@ use super::common::{BlockedBy, ClusterRef, Phase, default_is_empty_object, defau
     ),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason"),
     printcolumn(
+        name = "Topic",
+        type_ = "string",
+        json_path = ".status.topicName",
+        priority = "1"
+    ),
+    printcolumn(
         name = "Message",
         type_ = "string",
         json_path = ".status.message",

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, ClusterRef, Phase, defaults};
 use super::metadata::InheritedMetadata;
-use super::quota::Quota;
+use super::quota::{NamespaceQuota, Quota};
 
 /// A login for the clients of a RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -116,7 +116,7 @@ pub struct RivvenUserStatus {
     pub quota: Option<Quota>,
     /// The quota in force that the login shares with its namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub namespace_quota: Option<Quota>,
+    pub namespace_quota: Option<NamespaceQuota>,
     /// The image that has the forwarder, which `kubectl rivven` starts for a user outside the cluster's namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forwarder_image: Option<String>,

@@ -79,7 +79,7 @@ impl Error {
                 Class::NotLeader => "not_leader",
                 Class::DiskFull => "disk_full",
                 Class::Overloaded => "overloaded",
-                Class::Other => "refused",
+                Class::OverQuota | Class::Other => "refused",
             },
         }
     }
@@ -153,11 +153,11 @@ impl Error {
     /// The request was rejected before it could take effect. After a full disk or a timeout it may
     /// be partly applied, and a former leader cannot know the outcome of an earlier request.
     pub const fn took_no_effect(&self) -> bool {
-        use Class::{AlreadyExists, Invalid, LoggedOut, Unauthorized};
+        use Class::{AlreadyExists, Invalid, LoggedOut, OverQuota, Unauthorized};
         matches!(
             self,
             Self::Refused {
-                class: AlreadyExists | Invalid | Unauthorized | LoggedOut,
+                class: AlreadyExists | Invalid | Unauthorized | LoggedOut | OverQuota,
                 ..
             }
         )

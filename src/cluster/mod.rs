@@ -83,7 +83,7 @@ impl Reconciler for RivvenCluster {
     }
 
     fn new_status(&self, view: &ClusterView, decided: &Status, now: DateTime<Utc>) -> Self::Status {
-        status::build(self, &view.observation, decided, now)
+        status::build(self, view, decided, now)
     }
 
     fn status_interval(phase: Phase, has_news: bool) -> Duration {

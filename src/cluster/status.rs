@@ -10,6 +10,7 @@ use rivven_fsm::cluster::members::serving_members;
 use rivven_fsm::facts::{Answer, Broker, quantity};
 use rivven_fsm::status::{Condition, ConditionType, Reason, Record, Status};
 
+use super::view::ClusterView;
 use crate::annotations::{self, Annotations};
 use crate::api::{
     BlockedBy, BrokerStatus, Confirmation, PlannedStep, RivvenCluster, RivvenClusterStatus,
@@ -23,11 +24,11 @@ use crate::shared::accepted_spec::was_refused_before_upgrade;
 /// The status of a cluster.
 pub(crate) fn build(
     object: &RivvenCluster,
-    observed: &cluster::Observation,
+    view: &ClusterView,
     decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenClusterStatus {
-    let name = object.name_any();
+    let (name, observed) = (object.name_any(), &view.observation);
     let is_desired = |b: &Broker| b.ordinal < observed.spec.replicas;
     let brokers: Vec<BrokerStatus> = observed
         .brokers
@@ -53,6 +54,7 @@ pub(crate) fn build(
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
+        address: Some(view.address.clone()),
         refused_generation: object
             .metadata
             .generation

@@ -25,7 +25,7 @@ use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::reconcile::Context;
 use crate::shared::accepted_spec::ACCEPTED;
-use crate::shared::summary::{may_lack_records, summary};
+use crate::shared::summary::{may_lack_records, refusal_of_records, summary};
 use crate::topic::observe::proxy_rules;
 
 #[derive(Clone)]
@@ -65,7 +65,10 @@ impl Triggers {
                 summary.suspends_backups(),
                 may_lack_records(cluster),
             ),
-            cluster.annotations().has(annotations::RESTORED),
+            (
+                refusal_of_records(cluster),
+                cluster.annotations().has(annotations::RESTORED),
+            ),
             cluster.annotations().load(annotations::USED_BY),
             (
                 &cluster.spec.allowed_namespaces,

@@ -21,6 +21,7 @@ use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::canary;
+use crate::shared::removed_guests::{is_remembered, last_limits};
 use crate::shared::retention::{preconditions, settings};
 use crate::shared::topic_owner::ownership;
 use crate::shared::topic_spec::completed;
@@ -226,6 +227,10 @@ fn topic_limits(
         let found = caches.topics.get(&namespace, &name)?;
         let (topic, config) = match found.unpack() {
             Ok(topic) => {
+                let last = last_limits(&topic, cluster, Some(accepted));
+                if last.is_some_and(|it| is_remembered(&topic, cluster, it)) {
+                    return None;
+                }
                 let spec = completed(&topic, cluster, Some(accepted), &Reported::NotAsked);
                 (topic, spec.problems.is_empty().then_some(spec.config))
             }

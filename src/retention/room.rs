@@ -1,4 +1,4 @@
-//! Observes whether the volume has room for expired records that wait.
+//! Observes whether the volume, and the quota of a guest, have room for expired records that wait.
 
 use rivven_fsm::facts::PERCENT_STEP;
 use rivven_fsm::retention::{Filling, Share};
@@ -7,6 +7,9 @@ use super::observe::RetentionTarget;
 use crate::api::RivvenCluster;
 use crate::api::quantity::bytes;
 use crate::broker::Brokers;
+use crate::k8s::key::ObjectKey;
+use crate::observer::Observer;
+use crate::shared::access::state;
 
 pub(super) fn has_room(
     brokers: &Brokers,
@@ -33,6 +36,17 @@ pub(super) fn has_room(
         expands_at: own.and(cluster.spec.auto_expand()).map(|it| it.at_percent),
     };
     filling.has_room()
+}
+
+/// Returns the stored bytes and their limit, if the topic counts for a guest that has one.
+pub(super) fn of_guest(observer: &Observer, cluster: &RivvenCluster, topic: &str) -> Option<Share> {
+    let access = state::remembered(observer, ObjectKey::of(cluster).uid)?;
+    let (namespace, _) = access.confirmed.as_ref()?.policy.guest_of(topic)?;
+    let usage = access.usage(namespace)?;
+    Some(Share {
+        used: usage.stored_bytes,
+        total: usage.storage_limit?,
+    })
 }
 
 /// Returns the highest usage that the percentage in the status can stand for, because that is rounded down. The status

@@ -16,7 +16,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::observe::{RetentionTarget, partition_logs, topics_and_time};
-use super::room::has_room;
+use super::room::{has_room, of_guest};
 use crate::api::connectors::{SinkConnector, StartOffset};
 use crate::api::{RivvenCluster, RivvenConnect};
 use crate::broker::{self, Brokers, GroupOffsets, committed_offsets, next_record};
@@ -62,7 +62,7 @@ impl<'a> Positions<'a> {
         Ok(&self.groups.entry(group.to_owned()).or_insert(entry).1)
     }
 
-    /// Returns the expired records that wait for an enabled sink, if the volume has room for that.
+    /// Returns the expired records that wait for an enabled sink, if the volume and the quota have room for that.
     pub(super) async fn undelivered(
         &mut self,
         observer: &Observer,
@@ -71,7 +71,8 @@ impl<'a> Positions<'a> {
         expired: &Expired,
     ) -> Result<Option<Undelivered>, broker::Error> {
         let (topic, mut found) = (expired.topic.as_str(), None);
-        if !has_room(self.brokers, cluster, self.target) {
+        let is_near_quota = of_guest(observer, cluster, topic).is_some_and(|it| !it.has_room());
+        if is_near_quota || !has_room(self.brokers, cluster, self.target) {
             return Ok(None);
         }
         for connect in readers.iter() {

@@ -21,6 +21,7 @@ pub(crate) mod last_backup;
 pub(crate) mod packs;
 pub(crate) mod pod_check;
 pub(crate) mod rebuild;
+pub(crate) mod removed_guests;
 pub(crate) mod retention;
 pub(crate) mod sinks;
 pub(crate) mod summary;

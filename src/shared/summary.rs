@@ -4,6 +4,7 @@ use kube::ResourceExt;
 use rivven_fsm::backup::DAMAGE_ID_PREFIX;
 use rivven_fsm::cluster::Summary;
 use rivven_fsm::facts::Cluster;
+use rivven_fsm::status::{ConditionType, Reason};
 
 use super::cluster_ref::{resolve_cluster, status_summary};
 use super::{canary, rebuild};
@@ -60,4 +61,11 @@ pub(crate) fn resolve_cluster_despite(
         },
         cluster => cluster,
     }
+}
+
+/// Returns why the proxy refuses all records, if it does.
+pub(crate) fn refusal_of_records(cluster: &RivvenCluster) -> Option<Reason> {
+    let mut conditions = cluster.status.iter().flat_map(|it| &it.conditions);
+    let accepted = conditions.find(|it| it.type_ == ConditionType::RecordsAccepted.as_str())?;
+    Reason::from_code(&accepted.reason).filter(|_| accepted.status == "False")
 }

@@ -68,6 +68,10 @@ pub(super) async fn step(
                 "topic {name} adopted with the records that it already had, because nobody has deleted those"
             ))
         }
+        Step::KeepLimits => {
+            Box::pin(retention::release(ctx, topic, true)).await?;
+            Ok(format!("the cluster keeps the last limits of topic {name}"))
+        }
         Step::HandOver { to } => {
             hand_over(ctx, topic, to).await?;
             Ok(format!(

@@ -4,6 +4,7 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use kube::core::DeserializeGuard;
 use rivven_fsm::retention::{Kept, KeptTopics, Scope};
+use rivven_fsm::status::Reason;
 use rivven_fsm::topic::{Reported, Retention};
 use serde_json::json;
 
@@ -18,6 +19,8 @@ use crate::k8s::write::executor::Executor;
 use crate::observer::Observer;
 use crate::reconcile::Context;
 use crate::shared::accepted_spec::accepted_spec;
+use crate::shared::cluster_ref::allows;
+use crate::shared::removed_guests::{is_remembered, last_limits};
 use crate::shared::retention::{cluster_uid, hold, preconditions};
 use crate::shared::topic_owner::{is_claimed_on, ownership};
 use crate::shared::topic_spec::{completed, is_adopted};
@@ -49,7 +52,24 @@ pub(super) fn observe(
         is_not_inherited: cluster.is_some_and(|it| is_adopted(topic, it))
             && spec.config.retention_ms.is_none()
             && spec.config.cleanup_policy != Some(CleanupPolicy::Compact),
+        has_limits_to_keep: cluster.is_some_and(|it| has_limits_to_keep(caches, topic, it)),
     }
+}
+
+/// Only at the removal itself. A namespace that was removed before 0.3.0 has kept all records since, and an upgrade of
+/// the operator deletes none.
+fn has_limits_to_keep(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> bool {
+    let reason = topic.status.as_ref().and_then(|it| it.reason.as_deref());
+    let namespace = ObjectKey::of(topic).namespace;
+    if allows(cluster, namespace)
+        || reason == Some(Reason::NamespaceNotAllowed.as_str())
+        || cluster.retention_scope(&cluster.spec) != Some(Scope::All)
+    {
+        return false;
+    }
+    let accepted = accepted_spec(caches, ObjectKey::of(cluster));
+    last_limits(topic, cluster, accepted.as_ref())
+        .is_some_and(|it| !is_remembered(topic, cluster, it))
 }
 
 /// Records on the cluster the limits of a topic that `is_kept` without its object, and otherwise removes them.
@@ -82,6 +102,9 @@ pub(super) async fn release(
 /// An object whose settings were not in force has kept all records.
 fn limits(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> Kept {
     let accepted = accepted_spec(caches, ObjectKey::of(cluster));
+    if let Some(last) = last_limits(topic, cluster, accepted.as_ref()) {
+        return last;
+    }
     let spec = completed(topic, cluster, accepted.as_ref(), &Reported::NotAsked);
     let ownership = ownership(caches, topic, cluster);
     if spec.problems.is_empty() && ownership.manages() && ownership.competing_owner().is_none() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_broker_client::access::{EVERYBODY, Mode, Policy, Right};
 
-use crate::api::{GrantedRights, Quota, RivvenCluster, RivvenUser};
+use crate::api::{ByteCount, GrantedRights, NamespaceQuota, Quota, RivvenCluster, RivvenUser};
 use crate::memory::Access;
 use crate::observer::Observer;
 use crate::shared::access::{logins, quotas};
@@ -17,7 +17,7 @@ const MAX_RESOURCES: usize = 200;
 pub(super) struct InForce {
     pub rights: Vec<GrantedRights>,
     pub quota: Option<Quota>,
-    pub namespace_quota: Option<Quota>,
+    pub namespace_quota: Option<NamespaceQuota>,
     pub forwarder_image: Option<String>,
     pub needs_client_certificate: bool,
 }
@@ -55,15 +55,28 @@ impl InForce {
         let login = logins::of_user(user);
         in_force.rights = rights(policy, &login);
         if let Some(user) = policy.users.get(&login).filter(|_| !access.lacks_quotas) {
-            let shared = user
+            in_force.quota = quotas::reported(&user.quota);
+            in_force.namespace_quota = user
                 .namespace
                 .as_ref()
-                .and_then(|it| policy.namespaces.get(it));
-            in_force.quota = quotas::reported(&user.quota);
-            in_force.namespace_quota = shared.and_then(quotas::reported);
+                .and_then(|it| of_namespace(access, policy, it));
         }
         in_force
     }
+}
+
+fn of_namespace(access: &Access, policy: &Policy, namespace: &str) -> Option<NamespaceQuota> {
+    let traffic = policy.namespaces.get(namespace).and_then(quotas::reported);
+    let guest = policy
+        .guests
+        .get(namespace)
+        .filter(|_| !access.lacks_storage_quotas);
+    let quota = NamespaceQuota {
+        traffic: traffic.unwrap_or_default(),
+        partitions: guest.and_then(|it| it.partitions?.try_into().ok()),
+        storage_bytes: guest.and_then(|it| it.storage_bytes).map(ByteCount),
+    };
+    (quota != NamespaceQuota::default()).then_some(quota)
 }
 
 fn everything() -> Vec<GrantedRights> {

@@ -3,6 +3,7 @@
 mod execute;
 mod in_force;
 mod observe;
+mod restrictions;
 pub(crate) mod secret;
 mod status;
 

@@ -12,13 +12,14 @@ use rivven_fsm::facts::{Cluster, Presence};
 use rivven_fsm::reconcile::Meta;
 use rivven_fsm::status::{Cause, Ignored, Reason};
 use rivven_fsm::user::{
-    ClusterAccess, Connection, Observation, PasswordState, Replacement, RevocationRequest,
-    Rotation, Turn, ValidPasswords,
+    ClusterAccess, Connection, Observation, PasswordState, Replacement, Restrictions,
+    RevocationRequest, Rotation, Turn, ValidPasswords,
 };
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::in_force::InForce;
+use super::restrictions;
 use super::secret::{self, Passwords};
 use crate::annotations::{self, Annotations};
 use crate::api::{InheritedMetadata, RivvenCluster, RivvenUser};
@@ -121,6 +122,7 @@ pub(super) async fn observe(
         password: PasswordState::default(),
         next_read: None,
         ignored: Vec::new(),
+        restrictions: Restrictions::default(),
     };
     Ok(UserView {
         observation,
@@ -197,6 +199,7 @@ async fn with_secret(
         password: password_state(user, passwords, in_use.is_some(), &followed, rotation),
         next_read: Some(turn.next_in.min(ctx.resync)),
         ignored: ignored(observer, user, cluster, access.is_some()),
+        restrictions: restrictions::observe(user, cluster, access),
     };
     Ok(UserView {
         observation,
@@ -420,10 +423,11 @@ fn ignored(
     cluster: &RivvenCluster,
     has_logins: bool,
 ) -> Vec<Ignored> {
-    let shared = quotas::of_namespace(cluster, ObjectKey::of(user).namespace)
-        .map(|_| "namespaceQuotas of the RivvenCluster");
-    let fields = user.spec.quota.map(|_| "quota").into_iter().chain(shared);
-    let quotas = quotas::unenforced(observer, cluster, fields.collect());
+    let shared = quotas::of_namespace(cluster, ObjectKey::of(user).namespace);
+    let fields = user.spec.quota.map(|_| "quota").into_iter();
+    let fields = fields.chain(shared.map(|_| "namespaceQuotas of the RivvenCluster"));
+    let quotas = quotas::unenforced(observer, cluster, fields.collect())
+        .or_else(|| quotas::unenforced_storage(observer, cluster, &shared));
     let rights = ignored_rights(user, cluster, has_logins);
     rights.into_iter().chain(quotas).collect()
 }
@@ -511,7 +515,7 @@ fn compare_with_proxy(
     };
     desired.passwords = passwords.hashes();
     let namespace = ObjectKey::of(user).namespace;
-    desired.namespace = quotas::of_namespace(cluster, namespace).map(|_| namespace.to_owned());
+    desired.namespace = quotas::as_guest(cluster, namespace).map(str::to_owned);
     if written.and_then(|it| it.policy.users.get(&login)) != Some(&desired) {
         ctx.access_inputs.send(name_of(&cluster.metadata));
     }

@@ -129,6 +129,9 @@ fn table(fields: &[Field<'_>], extra: &[Column]) -> String {
 }
 
 fn type_name(field: &Field<'_>) -> String {
+    if field.schema["x-kubernetes-int-or-string"] == true {
+        return "integer or string".to_owned();
+    }
     field.schema["type"]
         .as_str()
         .unwrap_or("any")

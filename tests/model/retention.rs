@@ -207,6 +207,40 @@ async fn topic_in_a_disallowed_namespace_cannot_shorten_retention() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn with_all_topics_a_removed_guest_keeps_its_last_limits_whatever_it_edits() {
+    for is_deleted in [false, true] {
+        let world = World::<Fleet>::started();
+        world.apply(
+            json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "team" } }),
+        );
+        world.apply(cluster(&json!({
+            "replicas": 1, "version": "0.0.22", "allowedNamespaces": ["team"],
+            "storage": { "deleteExpired": "AllTopics" }, "config": { "logRetentionHours": 1 },
+        })));
+        let of_the_team = |retention| {
+            let mut orders = orders(retention);
+            orders["metadata"]["namespace"] = json!("team");
+            orders["spec"]["clusterRef"]["namespace"] = json!("default");
+            orders
+        };
+        world.apply_and_settle(of_the_team(5 * HOUR)).await;
+        world.fleet.publish("orders", 0, 10, None);
+        changed(&world, json!({ "allowedNamespaces": [] })).await;
+        world.apply_and_settle(of_the_team(60_000)).await;
+        if is_deleted {
+            world
+                .sim
+                .delete(TOPICS, "team", "orders", &json!({}))
+                .unwrap();
+        }
+        for (minutes, left) in [(0, 10), (120, 10), (120, 10), (120, 0)] {
+            pass(&world, minutes).await;
+            assert_eq!(world.fleet.read("orders", 0).0.len(), left, "{is_deleted}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_former_owner_that_is_allowed_again_deletes_no_record() {
     let world = World::<Fleet>::started();
     world.apply(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "team" } }));

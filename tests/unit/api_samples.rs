@@ -6,7 +6,7 @@ use std::path::Path;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rivven_operator::api::{
-    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
+    RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser, quantity,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -84,6 +84,12 @@ fn lost(part: &Value, whole: &Value, at: &str) -> Vec<String> {
             .flat_map(|(index, (part, whole))| lost(part, whole, &format!("{at}[{index}]")))
             .collect(),
         _ if part == whole => Vec::new(),
+        // A quota keeps the number of bytes that a quantity stands for.
+        (Value::String(quantity), Value::Number(number))
+            if quantity::bytes(quantity) == number.as_u64() =>
+        {
+            Vec::new()
+        }
         _ => vec![format!("{at} was {part} and is {whole}")],
     }
 }

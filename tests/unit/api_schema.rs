@@ -257,6 +257,7 @@ fn least(schema: &Value) -> Value {
         }
         Some("array") => json!([least(&schema["items"])]),
         Some("integer") => json!(whole(&schema["minimum"])),
+        None if schema["minimum"].is_number() => json!(whole(&schema["minimum"])),
         Some("boolean") => json!(false),
         _ => schema["enum"][0]
             .as_str()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
+use rivven_fsm::cluster::canary;
 use rivven_fsm::pattern::matches;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -11,6 +12,8 @@ use crate::scram::Verifier;
 
 /// The principal that stands for every client that has logged in.
 pub const EVERYBODY: &str = "*";
+/// The login of a restore has this word before its colon.
+pub const RESTORE: &str = "restore";
 
 /// What happens to a request without a login or a right.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +80,50 @@ pub struct Policy {
     /// The quota that all logins of a guest namespace share.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub namespaces: BTreeMap<String, Quota>,
+    /// What each guest namespace may store. It is not a part of `namespaces`, because the proxy of 0.2.0 rejects the
+    /// whole policy for an unknown key there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub guests: BTreeMap<String, Guest>,
 }
+
+/// The topics of a guest namespace, and their limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Guest {
+    /// The patterns of the names that the namespace is given.
+    pub names: Vec<String>,
+    /// `None`: the proxy's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_bytes: Option<u64>,
+}
+
+/// What the topics of a guest namespace take, beside the limits in force.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Usage {
+    pub partitions: u64,
+    pub partition_limit: u64,
+    /// The size of the closed segments.
+    pub stored_bytes: u64,
+    pub storage_limit: Option<u64>,
+}
+
+impl Usage {
+    /// The limit of stored bytes, if it is reached.
+    pub fn reached_storage(&self) -> Option<u64> {
+        self.storage_limit.filter(|it| self.stored_bytes >= *it)
+    }
+
+    /// The limit of partitions, if it is reached.
+    pub fn reached_partitions(&self) -> Option<u64> {
+        Some(self.partition_limit).filter(|it| self.partitions >= *it)
+    }
+}
+
+/// The logins that a quota has recently delayed.
+pub type LimitedLogins = BTreeMap<String, BTreeSet<Direction>>;
 
 /// Whether records go to the broker or come from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -118,12 +164,25 @@ pub struct User {
     /// The login's own quota.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub quota: Quota,
-    /// The entry of [`Policy::namespaces`] that also limits the login.
+    /// The guest namespace whose limits the login shares.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
 }
 
 impl Policy {
+    /// The guest for which a topic counts: the one with the longest pattern that matches. The operator's canary
+    /// counts for nobody, because it must stay writable.
+    pub fn guest_of(&self, topic: &str) -> Option<(&String, &Guest)> {
+        let longest_match = |guest: &Guest| {
+            let matching = guest.names.iter().filter(|it| matches(it, topic));
+            matching.map(String::len).max()
+        };
+        let candidates = self.guests.iter();
+        let candidates = candidates.filter_map(|it| Some((longest_match(it.1)?, it)));
+        let (_, guest) = candidates.max_by_key(|(length, _)| *length)?;
+        (!canary::is_reserved(topic)).then_some(guest)
+    }
+
     /// Whether the login may do everything.
     pub fn is_admin(&self, login: &str) -> bool {
         !self.rules || self.users.get(login).is_some_and(|user| user.admin)
@@ -190,6 +249,15 @@ pub struct Status {
     /// The proxy enforces quotas. An older one ignores them.
     #[serde(default)]
     pub quotas: bool,
+    /// The usage of each guest namespace. `None`: the proxy does not limit what guests store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guests: Option<BTreeMap<String, Usage>>,
+    #[serde(
+        default,
+        rename = "limitedLogins",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub limited_logins: LimitedLogins,
 }
 
 /// An element of `GET /proxy/refusals`: requests that were refused, or in audit mode would be.

@@ -12,6 +12,7 @@ pub enum Class {
     LoggedOut,
     NotLeader,
     DiskFull,
+    OverQuota,
     Overloaded,
     Other,
 }
@@ -41,6 +42,7 @@ const PREFIXES: &[(&str, Class)] = &[
     ("Not the leader", Class::NotLeader),
     ("I/O error: No space left on device", Class::DiskFull),
     (Refused::DISK_FULL, Class::DiskFull),
+    (Refused::QUOTA_EXCEEDED, Class::OverQuota),
     ("RATE_LIMIT_EXCEEDED", Class::Overloaded),
     ("BUFFER_FULL", Class::Overloaded),
     ("WAL_ERROR", Class::Overloaded),
@@ -70,13 +72,16 @@ impl Refused {
     pub const DISK_FULL: &str = "DISK_FULL";
     /// The code with which the proxy refuses records after an I/O error, until the pod is replaced.
     pub const STORAGE_ERROR: &str = "STORAGE_ERROR";
+    /// The code with which the proxy refuses records, partitions and connections that are over a quota.
+    pub const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
     /// What the proxy appends to the broker's "not found" for a topic that was not deleted.
     pub const NOT_OPENED: &str = " (TOPIC_NOT_OPENED)";
 
     /// Whether the message says that the proxy has paused writes. It has then forwarded none of the
     /// records, so sending them again creates no duplicate.
     pub fn is_pause(message: &str) -> bool {
-        message.starts_with(Self::DISK_FULL) || message.starts_with(Self::STORAGE_ERROR)
+        let codes = [Self::DISK_FULL, Self::STORAGE_ERROR, Self::QUOTA_EXCEEDED];
+        codes.iter().any(|code| message.starts_with(code))
     }
 
     /// Whether the topic is on the volume, but the broker could not open it.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use anyhow::{Result, ensure};
+use rivven_broker_client::access::Usage;
 
 use crate::server::{Error, Server};
 use crate::upstream::Upstream;
@@ -50,6 +51,27 @@ impl Metrics {
                 Some((format!("{user} ({direction})"), seconds))
             })
             .collect()
+    }
+
+    /// What each guest namespace stores.
+    pub fn guests(&self) -> BTreeMap<String, Usage> {
+        let [partitions, partition_limits, stored, storage_limits] = [
+            "guest_partitions",
+            "guest_partition_limit",
+            "guest_stored_bytes",
+            "guest_storage_limit_bytes",
+        ]
+        .map(|name| self.by(name, "guest"));
+        let usage = |(guest, partitions): (&str, u64)| {
+            let usage = Usage {
+                partitions,
+                partition_limit: *partition_limits.get(guest)?,
+                stored_bytes: *stored.get(guest)?,
+                storage_limit: storage_limits.get(guest).copied(),
+            };
+            Some((guest.to_owned(), usage))
+        };
+        partitions.into_iter().filter_map(usage).collect()
     }
 
     fn samples<T: FromStr>(&self, name: &str) -> impl Iterator<Item = (&str, T)> {

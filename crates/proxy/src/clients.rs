@@ -119,16 +119,21 @@ impl ClientPort {
         slot: Option<Slot>,
     ) -> Result<()> {
         // Until its login, a client counts as a handshake and takes no connection of the broker.
+        let mut _guest = None;
         if let Some(mut slot) = slot {
             let admit = async {
-                let admitted = timeout(LOGIN_TIMEOUT, session.admit()).await.ok();
+                let log_in = async {
+                    session.admit().await?;
+                    session.count_guest().await
+                };
+                let admitted = timeout(LOGIN_TIMEOUT, log_in).await.ok();
                 let admitted = admitted.context("the client did not log in within a minute")?;
                 if admitted.is_err() {
                     session.close().await;
                 }
                 admitted
             };
-            listener::hold(&mut slot, admit).await?;
+            _guest = listener::hold(&mut slot, admit).await?;
         }
         // The process must not exit before a forwarder has its notice, even on an idle connection.
         let mut running = self.shutdown.register();

@@ -31,7 +31,7 @@ use crate::addresses::Addresses;
 use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
 use crate::certificates::{self, Current};
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
-use crate::metrics::{DiskSizes, Metrics};
+use crate::metrics::{DiskSizes, GuestUsage, Metrics};
 use crate::quotas::Quotas;
 use crate::shutdown::Shutdown;
 use crate::version::Version;
@@ -162,7 +162,11 @@ impl HttpPort {
         Status {
             certificates: certificates.unwrap_or_default(),
             public_names: true,
-            access: self.gate.as_deref().map(Gate::status),
+            access: self.gate.as_deref().map(|gate| access::Status {
+                guests: self.quotas.as_ref().and_then(|it| it.storage.usage()),
+                limited_logins: self.quotas.iter().flat_map(|it| it.limited()).collect(),
+                ..gate.status()
+            }),
         }
     }
 
@@ -214,7 +218,8 @@ impl HttpPort {
             Some(workarounds) => workarounds.disk_sizes().await,
             None => DiskSizes::default(),
         };
-        let chunks = metrics.scrape(disk, is_broker_up)?;
+        let guests = self.quotas.as_ref().and_then(|it| it.storage.usage());
+        let chunks = metrics.scrape(disk, GuestUsage(guests.unwrap_or_default()), is_broker_up)?;
         let own = chunks.map(|it| Ok(Frame::data(it?.into())));
         Ok(response.map(|body| {
             let of_broker = BodyStream::new(body.map_err(anyhow::Error::from_boxed));

@@ -11,6 +11,10 @@ pub struct Share {
 }
 
 impl Share {
+    pub fn has_room(self) -> bool {
+        self.is_below(NO_ROOM)
+    }
+
     fn is_below(self, percent: u64) -> bool {
         u128::from(self.used) * 100 < u128::from(self.total) * u128::from(percent)
     }
@@ -32,6 +36,6 @@ impl Filling {
     pub fn has_room(&self) -> bool {
         let limit = self.expands_at.map_or(NO_ROOM, |it| NO_ROOM.min(it.into()));
         self.file_system.is_some_and(|it| it.is_below(limit))
-            && self.topics.is_none_or(|it| it.is_below(NO_ROOM))
+            && self.topics.is_none_or(Share::has_room)
     }
 }

@@ -242,7 +242,8 @@ condition_types! {
     /// volumes are new or empty. The condition stays until the volumes are back or you confirm the loss.
     MembershipKept => Some(True),
     /// The proxy forwards records to the broker.
-    /// It appears only as False, when the proxy refuses records, because the disk is full or a write has failed.
+    /// It appears only as False, when the proxy refuses records, because the disk is full or a write has failed. The
+    /// users of a guest namespace have it too, also when the namespace has reached its quota of stored bytes.
     RecordsAccepted with event => Some(True),
     /// The claims that the brokers use are marked as this cluster's.
     /// It appears only as False, when a broker uses a volume claim that somebody else has created, so the operator does

@@ -258,8 +258,8 @@ reasons! {
     /// The API server rejects the volume expansion, or the storage does not carry it out. The
     /// brokers run with the old size.
     Warning: VolumeCannotExpand needs action => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
-    /// The larger volume exceeds a quota of the namespace.
-    Warning: QuotaExceeded needs action => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
+    /// A quota is reached: that of Kubernetes for a larger volume, or that of a user or of a guest namespace.
+    Warning: QuotaExceeded needs action => "Raise the quota. Or, for a volume, set `storage.size` back, or lower `storage.autoExpand.max`. For a guest, see docs/run/teams.md#quotas.",
     /// The volume claim of a running broker was deleted. When the broker stops, Kubernetes removes the claim with all
     /// its records.
     Critical: VolumeClaimDeleted needs action [Emergency] => "Do not stop the broker. Follow docs/repair/recover.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",

@@ -67,6 +67,12 @@ fn intent(observed: &Observation) -> Intent<Step> {
         .is_some_and(|at| observed.meta.now - at < Adoption::WINDOW);
     let may_adopt_soon = is_new && observed.exists() && !observed.is_marked();
     intent
+        .with_steps(
+            observed
+                .retention
+                .has_limits_to_keep
+                .then_some(Step::KeepLimits),
+        )
         .requeue_after((is_unreadable || may_adopt_soon).then_some(UNWATCHED_RETRY))
         .with_findings([Finding::of_spec(refusal.map(Finding::from))])
         .with_findings(access_rules(observed))

@@ -104,6 +104,8 @@ pub struct Retention {
     pub operator_deletes_records: bool,
     /// The topic was adopted, and would inherit its retention otherwise.
     pub is_not_inherited: bool,
+    /// The cluster has just removed the object's namespace, and does not remember the topic's limits yet.
+    pub has_limits_to_keep: bool,
 }
 
 /// Everything that a decision depends on.

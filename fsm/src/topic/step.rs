@@ -29,6 +29,8 @@ pub enum Step {
     },
     /// Keeps the records of an earlier topic that nobody has deleted, as those of an adopted topic.
     AdoptRecords,
+    /// Records the last limits of the topic on the cluster, which no longer allows the namespace.
+    KeepLimits,
     /// Adds partitions up to this number.
     Grow { partitions: u32 },
     /// Changes these keys of the topic's configuration.
@@ -82,6 +84,7 @@ impl ReconcileStep for Step {
                 Self::Claim { .. }
                     | Self::Create { .. }
                     | Self::Grow { .. }
+                    | Self::KeepLimits
                     | Self::HandOver { .. }
                     | Self::RemoveFinalizer { .. }
             ),

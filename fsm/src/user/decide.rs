@@ -44,6 +44,7 @@ fn intent(observed: &Observation) -> Intent<Step> {
     };
     intent
         .with_findings([Finding::of_spec(refusal.map(Finding::from))])
+        .with_findings(observed.restrictions.findings())
         .requeue_after(observed.next_read)
 }
 

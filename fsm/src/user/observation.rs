@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
+use super::restrictions::Restrictions;
 use crate::access::PolicySync;
 use crate::facts::{Cluster, Presence};
 use crate::reconcile::Meta;
@@ -84,4 +85,5 @@ pub struct Observation {
     pub next_read: Option<Duration>,
     /// The settings that have no effect with this cluster.
     pub ignored: Vec<Ignored>,
+    pub restrictions: Restrictions,
 }

@@ -57,6 +57,7 @@ fn of_quotas(observer: &Observer, cluster: &RivvenCluster) -> Option<Ignored> {
     let unused = unused.map(|it| format!("namespaceQuotas.{it:.63}"));
     let fields = Vec::from_iter((!all.is_empty()).then_some("namespaceQuotas"));
     quotas::unenforced(observer, cluster, fields)
+        .or_else(|| quotas::unenforced_storage(observer, cluster, all.values()))
         .or_else(|| Ignored::advice(unused, "another namespace that is in allowedNamespaces"))
 }
 

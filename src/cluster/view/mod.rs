@@ -46,6 +46,7 @@ use crate::api::RivvenCluster;
 use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_brokers;
+use crate::names;
 use crate::observer::Observer;
 
 /// The observed state of a cluster, and the data that its steps need.
@@ -58,6 +59,8 @@ pub(crate) struct ClusterView {
     pub live: BTreeMap<Object, Value>,
     /// The member and the address of each desired or existing broker, by ordinal.
     pub members: Vec<(Member, BrokerAddress)>,
+    /// Where clients inside Kubernetes connect.
+    pub address: String,
     /// The claim to create for a single broker, while no StatefulSet exists.
     pub volume: Option<Box<PersistentVolumeClaim>>,
     /// What a completed rebuild could not restore.
@@ -229,6 +232,7 @@ pub(crate) async fn observe(
         desired: desired.objects,
         live: compared.live,
         members,
+        address: names::client_address(key.name, key.namespace, &observer.settings.domain),
         volume: restoring.volume,
         lost: restoring.lost,
         rebuilds_from_other_cluster: backup.is_some_and(|it| it.is_of_other_cluster),

@@ -22,7 +22,7 @@ pub(super) fn warnings(
         view.rendered.in_force.cluster()?,
     );
     let cluster = observer.caches.clusters.get(home, name)?;
-    let limits = quotas::limits(quotas::of_namespace(cluster.0.as_ref().ok()?, namespace)?);
+    let limits = quotas::limits(quotas::of_namespace(cluster.0.as_ref().ok()?, namespace)?.traffic);
     let (broker, _) = view.admin.broker.as_ref()?;
     let delayed = observer
         .brokers

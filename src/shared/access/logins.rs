@@ -1,8 +1,8 @@
 //! The name and the rights of each login: of users, and of the pods that the operator runs.
 
 use kube::Resource;
-use rivven_broker_client::access::Right::{self, Alter, Create, Describe, Read, Write};
-use rivven_broker_client::access::User;
+use rivven_broker_client::access::Right::{self, Alter, Create, Delete, Describe, Read, Write};
+use rivven_broker_client::access::{RESTORE, User};
 use rivven_broker_client::scram;
 use rivven_fsm::access::{PolicySync, Proxy};
 use rivven_fsm::status::{Cause, Reason};
@@ -26,6 +26,8 @@ use crate::shared::cluster_ref::allows;
 /// password better.
 pub(crate) const ROUNDS: u32 = *scram::ROUNDS.start();
 const SALT_BYTES: usize = 16;
+/// Whoever may move the offsets of a group that is listed for it may also delete them.
+const ON_OWN_GROUP: &[Right] = &[Read, Delete];
 const CHECKPOINTS: &str = "rivven-connect-state";
 
 /// All passwords of an object have one salt, so that two can be valid at once.
@@ -46,7 +48,7 @@ pub(crate) fn of_user(user: &RivvenUser) -> String {
 
 pub(crate) fn with_own_group(login: &str) -> User {
     let mut user = User::default();
-    grant(&mut user.groups, login, &[Read]);
+    grant(&mut user.groups, login, ON_OWN_GROUP);
     user
 }
 
@@ -65,7 +67,7 @@ pub(crate) fn user_rights(
     let own_group = [of_user(object)];
     for group in spec.groups.as_deref().unwrap_or(&own_group) {
         if tenants::is_given(cluster, namespace, group) {
-            grant(&mut user.groups, group, &[Read]);
+            grant(&mut user.groups, group, ON_OWN_GROUP);
         } else if spec.groups.is_some() && refusals.is_empty() {
             refusals.push(tenants::refusal(cluster, namespace, "group", group));
         }
@@ -206,7 +208,7 @@ impl Client for RivvenBackup {
 }
 
 impl Client for RivvenRestore {
-    const PREFIX: &str = "restore";
+    const PREFIX: &str = RESTORE;
 
     fn in_force(&self, caches: &Caches) -> Option<Self> {
         let key = ObjectKey::of(self);

@@ -146,6 +146,7 @@ pub(crate) async fn ask_proxy(
         it.annotations().has(annotations::LOGINS) && pod::container_id(&it).is_some()
     }) {
         access.proxy = Proxy::Absent;
+        access.limited_logins.clear();
         return true;
     }
     let address = BrokerAddress {
@@ -168,7 +169,11 @@ pub(crate) async fn ask_proxy(
     };
     access.audits_rules = status.access.as_ref().is_some_and(|it| it.audit_rules);
     access.lacks_quotas = status.access.as_ref().is_some_and(|it| !it.quotas);
-    let in_force = status.access.and_then(|status| status.policy);
+    access.lacks_storage_quotas = status.access.as_ref().is_some_and(|it| it.guests.is_none());
+    let reported = status.access.unwrap_or_default();
+    access.guests = reported.guests.unwrap_or_default();
+    access.limited_logins = reported.limited_logins;
+    let in_force = reported.policy;
     let is_in_force = |it: &Option<Arc<AccessSecret>>| {
         it.as_ref()
             .is_some_and(|it| Some(&it.hash) == in_force.as_ref())

@@ -31,8 +31,7 @@ pub(crate) fn is_withheld(
 
 /// `kind` is `topic` or `group`.
 pub(crate) fn refusal(cluster: &RivvenCluster, namespace: &str, kind: &str, name: &str) -> Cause {
-    let given = cluster.spec.auth.rbac.names.get(namespace);
-    let given = given.map_or_else(|| format!("{namespace}.*"), |all| all.join(", "));
+    let given = cluster.spec.auth.rbac.names_of(namespace).join(", ");
     let message = format!(
         "{kind} {name} is not among the names that the cluster gives namespace {namespace} ({given:.200}): use one of those names, or add this one to auth.rbac.names of the RivvenCluster"
     );

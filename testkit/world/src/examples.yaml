@@ -51,7 +51,7 @@ examples:
       replicas: 1
       version: 0.0.22
       allowedNamespaces: [team]
-      namespaceQuotas: { team: { produceBytesPerSecond: 1048576, consumeBytesPerSecond: 2097152 } }
+      namespaceQuotas: { team: { produceBytesPerSecond: 1048576, consumeBytesPerSecond: 2097152, partitions: 20, storageBytes: 1073741824 } }
       auth:
         enabled: true
         mechanism: scram

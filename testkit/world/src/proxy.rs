@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
-use rivven_broker_client::access::{Mode, Policy, hash};
+use rivven_broker_client::access::{Mode, Policy, Usage, hash};
 use rivven_operator::api::quantity::bytes;
 use rivven_protocol::{Request, Response};
 use rivven_sim::Sim;
@@ -30,6 +30,8 @@ struct Mounted {
 pub struct Proxy {
     /// The directions in which a quota delays each login.
     pub limited_logins: Mutex<serde_json::Map<String, Value>>,
+    /// The partitions and the stored bytes of each guest namespace that has any.
+    pub stored: Mutex<BTreeMap<String, (u64, u64)>>,
     /// By the namespace and name of the cluster.
     mounted: Mutex<BTreeMap<(String, String), Mounted>>,
     /// While this is set, the kubelet refreshes nothing.
@@ -145,9 +147,11 @@ impl Proxy {
             .then_some("I/O error: No space left on device (os error 28)")
     }
 
-    /// Adds the disk to the proxy's part of `/health`, if the proxy of this pod guards it.
+    /// Adds the disk to the proxy's part of `/health`, if the proxy of this pod guards it and the test has set none.
     pub fn health(&self, sim: &Sim, pod: &Value, mut report: Value) -> Value {
-        if pod["metadata"]["annotations"]["rivven.io/disk-guard"].is_null() {
+        if pod["metadata"]["annotations"]["rivven.io/disk-guard"].is_null()
+            || report["disk"].is_object()
+        {
             return report;
         }
         report["takesManagedTopics"] = json!(!*self.is_old.lock().unwrap());
@@ -185,8 +189,27 @@ impl Proxy {
             let is_current = !*self.is_old.lock().unwrap();
             let audits_rules = policy.audit_rules && is_current;
             status["access"] = json!({ "policy": hash, "mode": policy.mode, "auditRules": audits_rules, "quotas": is_current });
+            if is_current {
+                status["access"]["guests"] = json!(self.usage(&policy));
+                status["access"]["limitedLogins"] = json!(*self.limited_logins.lock().unwrap());
+            }
         }
         status.as_ref().map(Value::to_string)
+    }
+
+    fn usage(&self, policy: &Policy) -> BTreeMap<String, Usage> {
+        let stored = self.stored.lock().unwrap();
+        let guests = policy.guests.iter().map(|(namespace, guest)| {
+            let (partitions, stored_bytes) = stored.get(namespace).copied().unwrap_or_default();
+            let usage = Usage {
+                partitions,
+                partition_limit: guest.partitions.unwrap_or(4096),
+                stored_bytes,
+                storage_limit: guest.storage_bytes,
+            };
+            (namespace.clone(), usage)
+        });
+        guests.collect()
     }
 
     /// Returns the response to a list of the topics that have a `RivvenTopic`.

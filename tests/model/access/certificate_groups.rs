@@ -48,7 +48,7 @@ async fn a_certificate_gets_only_its_group_and_only_while_a_rule_names_it() {
     // Every released proxy knows these fields.
     assert_eq!(
         json!(policy(&world).users[HOST]),
-        json!({ "passwords": [], "groups": { HOST: ["Read"] } })
+        json!({ "passwords": [], "groups": { HOST: ["Read", "Delete"] } })
     );
     world.apply_and_settle(read_by("orders", &["other"])).await;
     assert_eq!(with_group(&world), ["other"]);

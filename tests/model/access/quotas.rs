@@ -3,7 +3,10 @@
 use rivven_broker_client::access::Direction;
 
 use super::*;
-use crate::support::{as_wanted, assert_message, backup, changed, connect, pods, released, status};
+use crate::full_disk::{GIB, fill};
+use crate::support::{
+    as_wanted, assert_message, backup, changed, connect, pods, released, status, until_reason,
+};
 
 const GUEST: &str = "team.app";
 
@@ -24,7 +27,7 @@ async fn with_guest() -> World {
     world.settle().await.unwrap();
     changed(
         &world,
-        json!({ "namespaceQuotas": { "*": { "produceBytesPerSecond": 4096 } } }),
+        json!({ "namespaceQuotas": { "*": { "produceBytesPerSecond": "4Ki" } } }),
     )
     .await;
     world
@@ -93,6 +96,123 @@ async fn a_connector_that_is_delayed_names_the_quota() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_guest_is_told_what_refuses_or_delays_it_and_a_changing_figure_writes_nothing() {
+    let world = with_guest().await;
+    let quota = json!({ "partitions": 4, "storageBytes": "1Gi" });
+    changed(&world, json!({ "namespaceQuotas": { "*": quota } })).await;
+    let (proxy, reported) = (world.fleet.proxy(), || team_status(&world, USERS, "app"));
+    assert_eq!(reported()["namespaceQuota"]["storageBytes"], GIB);
+    // The proxy of 0.2.0 rejects a policy with other keys here.
+    assert_eq!(
+        json!(policy(&world).namespaces),
+        json!({ "team": { "produce": 4096 } })
+    );
+
+    proxy
+        .limited_logins
+        .lock()
+        .unwrap()
+        .insert(GUEST.to_owned(), json!(["consume"]));
+    proxy
+        .stored
+        .lock()
+        .unwrap()
+        .insert("team".to_owned(), (4, 0));
+    world.pass(40).await;
+    assert_eq!(reported()["reason"], "AsWanted");
+    assert_message(&reported(), "its own quota of 2048 consumeBytesPerSecond");
+    assert_message(&reported(), "its quota of 4 partitions");
+
+    proxy
+        .stored
+        .lock()
+        .unwrap()
+        .insert("team".to_owned(), (4, GIB));
+    world.pass(40).await;
+    let full = reported();
+    assert_eq!(
+        [&full["phase"], &full["reason"]],
+        ["Ready", "QuotaExceeded"]
+    );
+    assert_message(
+        &condition(&full, "RecordsAccepted"),
+        "1073741824 storageBytes",
+    );
+    proxy
+        .stored
+        .lock()
+        .unwrap()
+        .insert("team".to_owned(), (5, 2 * GIB));
+    world.pass(40).await;
+    assert_eq!(reported(), full);
+
+    proxy.limited_logins.lock().unwrap().clear();
+    proxy.stored.lock().unwrap().clear();
+    fill(&world, 10 * GIB);
+    until_reason(&world, "WritesRefused").await;
+    world.pass(5).await;
+    assert_eq!(
+        [&reported()["phase"], &reported()["reason"]],
+        ["Ready", "DiskFull"]
+    );
+    fill(&world, 0);
+    as_wanted(&world).await;
+    world.pass(5).await;
+    assert_eq!(reported()["reason"], "AsWanted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_waits_for_a_sink_until_the_namespace_has_most_of_its_quota() {
+    let world = secured(&json!({})).await;
+    fill(&world, GIB);
+    let quota = json!({ "partitions": 4, "storageBytes": 10_000 });
+    changed(&world, json!({ "namespaceQuotas": { "team": quota } })).await;
+    let spec =
+        json!({ "topicName": "team.t", "partitions": 1, "config": { "retentionMs": 3_600_000 } });
+    world.apply(of_team(topic_of_x("t", &spec)));
+    let sink = json!({ "name": "s", "connector": "stdout", "topics": ["team.t"], "consumerGroup": "team.g", "startOffset": "earliest" });
+    world
+        .apply_and_settle(of_team(connect(
+            &json!({ "image": "bundled", "sinks": [sink] }),
+        )))
+        .await;
+    world.fleet.publish("team.t", 0, 10, None);
+    for (stored, left) in [(7999, 10), (8000, 0)] {
+        world
+            .fleet
+            .proxy()
+            .stored
+            .lock()
+            .unwrap()
+            .insert("team".to_owned(), (1, stored));
+        world.pass(40).await;
+        world.sim.advance(Duration::from_mins(70));
+        world.pass(400).await;
+        assert_eq!(world.fleet.read("team.t", 0).0.len(), left);
+    }
+    let reported = team_status(&world, "rivvenconnects.rivven.io", "p");
+    assert_eq!(
+        condition(&reported, "RecordsDelivered")["reason"],
+        "UndeliveredRecordsDeleted"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_of_storage_is_reported_as_not_in_force_without_enforced_rules() {
+    let world = secured(&json!({ "rbac": { "enabled": false } })).await;
+    changed(
+        &world,
+        json!({ "namespaceQuotas": { "team": { "partitions": 4 } } }),
+    )
+    .await;
+    assert!(policy(&world).guests.is_empty());
+    assert_message(
+        &condition(&status(&world), "SettingsApplied"),
+        "access rules that are enforced",
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_quota_is_reported_as_not_in_force_with_an_old_proxy_or_without_logins() {
     let world = with_guest().await;
     *world.fleet.proxy().is_old.lock().unwrap() = true;
@@ -123,7 +243,7 @@ async fn a_quota_is_reported_as_not_in_force_with_an_old_proxy_or_without_logins
 async fn the_status_of_a_user_lists_the_rights_that_the_proxy_has_confirmed() {
     let world = with_guest().await;
     let rights = || team_status(&world, USERS, "app")["rights"].take();
-    let own_group = json!({ "resource": "group:team.app", "operations": ["Read"] });
+    let own_group = json!({ "resource": "group:team.app", "operations": ["Read", "Delete"] });
     freeze(&world, true);
     world.apply(topic("prices", "user:team.app", "Write"));
     world.apply(topic("secrets", "user:other", "Read"));

@@ -1408,29 +1408,46 @@ spec:
                 type: integer
               namespaceQuotas:
                 additionalProperties:
-                  description: >-
-                    The bytes a second that may be produced and consumed. The proxy delays requests
-                    above a limit, and refuses none.
+                  description: The traffic that the logins of a namespace share, and what its topics may store.
                   properties:
                     consumeBytesPerSecond:
-                      description: "The bytes a second of fetched records. Default: no limit."
-                      format: uint64
-                      maximum: 9007199254740991.0
+                      description: "The bytes a second of fetched records, such as `1Mi`. Default: no limit."
                       minimum: 1024.0
+                      nullable: true
+                      pattern: >-
+                        ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                      x-kubernetes-int-or-string: true
+                    partitions:
+                      description: "The partitions of all topics of the namespace. Needs enforced rules. Default: at most 4096."
+                      format: uint32
+                      maximum: 4294967295.0
+                      minimum: 1.0
                       nullable: true
                       type: integer
                     produceBytesPerSecond:
-                      description: "The bytes a second of publish requests. Default: no limit."
-                      format: uint64
-                      maximum: 9007199254740991.0
+                      description: "The bytes a second of publish requests, such as `1Mi`. Default: no limit."
                       minimum: 1024.0
                       nullable: true
-                      type: integer
+                      pattern: >-
+                        ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                      x-kubernetes-int-or-string: true
+                    storageBytes:
+                      description: "The size of the closed segments of those topics, such as `10Gi`. At this size, writes to them are refused. Needs `partitions`. Default: no limit."
+                      minimum: 1024.0
+                      nullable: true
+                      pattern: >-
+                        ^([1-9][0-9]{3,17}|([1-9][0-9]{0,5}(\.[0-9]{1,3})?|0\.[1-9][0-9]{0,2})([KMGT]i|[kMGT]))$
+                      x-kubernetes-int-or-string: true
                   type: object
+                  x-kubernetes-validations:
+                  - message: >-
+                      storageBytes needs partitions, because the last segment of each partition does
+                      not count
+                    rule: "!has(self.storageBytes) || has(self.partitions)"
                 description: >-
-                  The quota that the users and connectors of another namespace share, by the name
-                  of that namespace. The entry `*` gives each namespace without an entry a quota
-                  of its own. Needs logins.
+                  The quota that the users, connectors and topics of another namespace share, by
+                  the name of that namespace. The entry `*` gives each namespace without an entry a
+                  quota of its own. Needs logins.
                 maxProperties: 256
                 type: object
               networkPolicy:
@@ -2469,6 +2486,10 @@ spec:
             description: The observed state of a cluster.
             nullable: true
             properties:
+              address:
+                description: The host and port at which clients inside Kubernetes reach the brokers.
+                nullable: true
+                type: string
               blockedBy:
                 description: What the operator waits for.
                 items:

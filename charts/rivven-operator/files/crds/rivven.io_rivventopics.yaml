@@ -40,6 +40,10 @@ spec:
     - jsonPath: .status.reason
       name: Reason
       type: string
+    - jsonPath: .status.topicName
+      name: Topic
+      priority: 1
+      type: string
     - jsonPath: .status.message
       name: Message
       priority: 1

@@ -39,6 +39,7 @@ pub async fn run(args: &ClusterArgs, target: &Target) -> Result<ExitCode, Error>
         availability,
         storage,
         security,
+        guests,
         disabled_protections,
         operation,
         pipelines,
@@ -291,6 +292,30 @@ fn security(seen: &Seen) -> Vec<Point> {
         )
         .of(accepted),
     ]
+}
+
+/// A guest without a limit of stored bytes can fill the disk of all others.
+fn guests(seen: &Seen) -> Vec<Point> {
+    let (spec, own) = (seen.spec(), seen.cluster.namespace());
+    let all = spec.allowed_namespaces.iter().map(String::as_str);
+    let all: Vec<_> = all.filter(|it| Some(*it) != own.as_deref()).collect();
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let is_unlimited = |guest: &&str| {
+        spec.quota_of(guest)
+            .is_none_or(|it| it.storage_bytes.is_none())
+    };
+    let unlimited: Vec<_> = all.into_iter().filter(is_unlimited).collect();
+    let advice = format!(
+        "Set partitions and storageBytes in namespaceQuotas for: {}",
+        unlimited.join(", ")
+    );
+    vec![Point::new(
+        "Each guest has a quota",
+        unlimited.is_empty(),
+        advice,
+    )]
 }
 
 /// Returns a failed check for each object that configures a protection without turning it on.

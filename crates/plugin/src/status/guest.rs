@@ -3,13 +3,13 @@
 use std::fmt::Write;
 
 use rivven_fsm::Kind;
-use rivven_operator::api::{GrantedRights, Quota, RivvenUserStatus};
+use rivven_operator::api::{ByteCount, GrantedRights, NamespaceQuota, Quota, RivvenUserStatus};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::guest::cluster_of;
 use crate::server::{DEPENDENTS, name_of};
-use crate::text::{Cell, bytes, plain, table, wrapped};
+use crate::text::{Cell, bytes, count, plain, table, wrapped};
 
 /// An object on the cluster of another namespace.
 #[derive(Debug, Serialize)]
@@ -22,12 +22,14 @@ pub struct GuestObject {
     phase: Option<String>,
     reason: Option<String>,
     /// Only a user has these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rights: Vec<GrantedRights>,
     #[serde(skip_serializing_if = "Option::is_none")]
     quota: Option<Quota>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    namespace_quota: Option<Quota>,
+    namespace_quota: Option<NamespaceQuota>,
 }
 
 /// Selects the objects of `namespace` that refer to a cluster elsewhere. `lists` has the order of [`DEPENDENTS`].
@@ -50,6 +52,7 @@ pub fn objects(namespace: &str, lists: [&[Value]; DEPENDENTS.len()]) -> Vec<Gues
                 cluster: plain(&format!("{home}/{cluster}")),
                 phase: status["phase"].as_str().map(plain),
                 reason: status["reason"].as_str().map(plain),
+                message: user.message.as_deref().map(plain),
                 rights: user.rights,
                 quota: user.quota,
                 namespace_quota: user.namespace_quota,
@@ -76,6 +79,11 @@ pub fn draw(objects: &[GuestObject], width: usize) -> String {
     );
     for user in objects.iter().filter(|it| it.kind == Kind::User.as_str()) {
         let _ = writeln!(screen, "\nUser {}", user.name);
+        screen.extend(
+            user.message
+                .iter()
+                .map(|it| wrapped("  Status     ", it, width)),
+        );
         if user.rights.is_empty() {
             screen.push_str("  May        nothing\n");
         }
@@ -89,19 +97,32 @@ pub fn draw(objects: &[GuestObject], width: usize) -> String {
         }
         for (title, quota) in [
             ("  Quota      ", user.quota),
-            ("  Namespace  ", user.namespace_quota),
+            ("  Namespace  ", user.namespace_quota.map(|it| it.traffic)),
         ] {
             screen.extend(quota.map(|it| wrapped(title, &describe(it), width)));
         }
+        let storage = user.namespace_quota.and_then(describe_storage);
+        screen.extend(storage.map(|it| wrapped("  Topics     ", &it, width)));
     }
     screen
 }
 
+fn describe_storage(quota: NamespaceQuota) -> Option<String> {
+    let size = quota
+        .storage_bytes
+        .map(|it| format!(", and store up to {}", bytes(it.0)));
+    Some(format!(
+        "have up to {}{}",
+        count(quota.partitions?, "partition"),
+        size.unwrap_or_default()
+    ))
+}
+
 fn describe(quota: Quota) -> String {
-    let limit = |limit: Option<u64>| {
+    let limit = |limit: Option<ByteCount>| {
         limit.map_or_else(
             || "without a limit".to_owned(),
-            |it| format!("up to {}/s", bytes(it)),
+            |it| format!("up to {}/s", bytes(it.0)),
         )
     };
     format!(

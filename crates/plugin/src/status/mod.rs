@@ -7,14 +7,19 @@ pub mod screen;
 pub mod severity;
 pub mod why;
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use chrono::Utc;
 use clap::{Args, ValueEnum};
+use futures::future::join_all;
 use rivven_fsm::Kind;
+use rivven_operator::names;
+use serde_json::Value;
 
+use crate::guest::cluster_of;
 use crate::server::{Error, Server, Target};
 use crate::text;
 use overview::{Operator, Overview};
@@ -130,14 +135,47 @@ async fn look(
             list => list?,
         });
     }
+    let clusters = clusters?;
+    if let Some(namespace) = namespace {
+        add_guests(server, namespace, &clusters, &mut lists).await?;
+    }
     let dependents = std::array::from_fn(|index| lists[index].as_slice());
-    let mut overview = Overview::of(operator, &clusters?, dependents);
+    let mut overview = Overview::of(operator, &clusters, dependents);
     if name.is_some() {
         overview.others.clear();
     } else if let Some(namespace) = namespace {
         overview.as_guest = guest::objects(namespace, dependents);
     }
     Ok(overview)
+}
+
+/// Adds the objects that other namespaces have on the clusters of `home`, as far as the user may read them.
+async fn add_guests(
+    server: &Server,
+    home: &str,
+    clusters: &[Value],
+    lists: &mut [Vec<Value>],
+) -> Result<(), Error> {
+    let allowed = clusters
+        .iter()
+        .filter_map(|it| it["spec"]["allowedNamespaces"].as_array());
+    let allowed: BTreeSet<_> = allowed.flatten().filter_map(Value::as_str).collect();
+    let places: Vec<_> = if allowed.contains(names::EVERY_NAMESPACE) {
+        vec![None]
+    } else {
+        allowed.into_iter().map(Some).collect()
+    };
+    let is_guest =
+        |object: &Value| cluster_of(object).0 == home && object["metadata"]["namespace"] != home;
+    for found in join_all(places.into_iter().map(|it| server.dependents(it))).await {
+        for (list, (_, listed)) in lists.iter_mut().zip(found) {
+            match listed {
+                Err(kube::Error::Api(it)) if matches!(it.code, 403 | 404) => {}
+                listed => list.extend(listed?.into_iter().filter(is_guest)),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The state of the operator's pods. `Unknown` if the user may not list pods in all namespaces.

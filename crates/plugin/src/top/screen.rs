@@ -7,6 +7,8 @@ use std::fmt::Write;
 use anstyle::Style;
 use chrono::{TimeDelta, Utc};
 use rivven_fsm::cluster::canary;
+use rivven_operator::api::ByteCount;
+use rivven_operator::names;
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr;
 
@@ -26,7 +28,7 @@ struct Table {
 
 pub fn draw(view: &View, width: usize, height: usize) -> String {
     let mut screen = summary(view, width);
-    let mut tables = vec![topics(view), groups(view), connectors(view)];
+    let mut tables = vec![guests(view), topics(view), groups(view), connectors(view)];
     tables.retain(|table| !table.rows.is_empty());
     // A table also needs an empty line and its head. Short tables leave their room to the others.
     let room = height.saturating_sub(screen.lines().count() + 2 * tables.len());
@@ -174,6 +176,67 @@ fn topics(view: &View) -> Table {
     }
 }
 
+#[allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a rate is not negative"
+)]
+fn guests(view: &View) -> Table {
+    let (traffic, spec) = (
+        &view.traffic,
+        view.objects.as_ref().and_then(|it| it.spec.as_ref()),
+    );
+    // Without enforced rules, the proxy counts no topics, and only the spec names the guests.
+    let allowed = spec.iter().flat_map(|it| &it.allowed_namespaces);
+    let all: BTreeSet<_> = traffic.guests.keys().chain(allowed).collect();
+    let beside = |figure: Option<String>, limit: Option<String>| match limit {
+        Some(limit) => format!("{} of {limit}", or_unknown(figure)),
+        None => or_unknown(figure),
+    };
+    let row = |guest: &String| {
+        let quota = spec
+            .and_then(|it| it.quota_of(guest))
+            .unwrap_or_default()
+            .traffic;
+        let sum = |rates: &Option<Rates>, limit: Option<ByteCount>| {
+            let own = rates
+                .iter()
+                .flatten()
+                .filter(|(login, _)| namespace_of(login) == Some(guest));
+            let sum = bytes(own.map(|(_, rate)| rate).sum::<f64>() as u64);
+            beside(rates.is_some().then_some(sum), limit.map(|it| bytes(it.0)))
+        };
+        let usage = traffic.guests.get(guest);
+        vec![
+            plain(guest),
+            beside(
+                usage.map(|it| bytes(it.stored_bytes)),
+                usage.and_then(|it| it.storage_limit).map(bytes),
+            ),
+            beside(
+                usage.map(|it| it.partitions.to_string()),
+                usage.map(|it| it.partition_limit.to_string()),
+            ),
+            sum(&traffic.requests, quota.produce_bytes_per_second),
+            sum(&traffic.responses, quota.consume_bytes_per_second),
+        ]
+    };
+    Table {
+        head: &["GUEST", "STORED", "PARTITIONS", "BYTES IN/S", "BYTES OUT/S"],
+        rows: all
+            .into_iter()
+            .filter(|it| *it != names::EVERY_NAMESPACE)
+            .map(row)
+            .collect(),
+    }
+}
+
+/// A guest logs in as `NAMESPACE.NAME`, and its connect as `connect:NAMESPACE.NAME`.
+fn namespace_of(login: &str) -> Option<&str> {
+    let name = login.rsplit(':').next()?;
+    Some(name.split_once('.')?.0)
+}
+
 fn groups(view: &View) -> Table {
     let head = &["GROUP", "TOPIC", "LAG"];
     let Some(offsets) = &view.offsets else {
@@ -287,9 +350,48 @@ fn or_unknown(text: Option<String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::traffic::Traffic;
+    use std::time::{Duration, Instant};
+
+    use super::super::traffic::{History, Traffic};
     use super::super::view::Offsets;
     use super::*;
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn a_guest_has_the_sum_of_its_logins_beside_its_limits() {
+        let spec =
+            serde_json::json!({ "namespaceQuotas": { "*": { "produceBytesPerSecond": "1Mi" } } });
+        let scrape = |bytes: u64| {
+            let requests = ["team.a", "connect:team.p", "other"].map(|login| {
+                format!("rivven_proxy_request_bytes_total{{user=\"{login}\"}} {bytes}")
+            });
+            let usage = ["partitions", "partition_limit", "stored_bytes"]
+                .map(|name| format!("rivven_proxy_guest_{name}{{guest=\"team\"}} 3"));
+            Metrics(format!(
+                "rivven_proxy_connections 1\n{}\n{}",
+                requests.join("\n"),
+                usage.join("\n")
+            ))
+        };
+        let (mut history, began) = (History::default(), Instant::now());
+        history.add(began, scrape(0));
+        let view = View {
+            name: String::new(),
+            objects: Some(Objects {
+                cluster: Value::Null,
+                spec: serde_json::from_value(spec).ok(),
+                connects: Vec::new(),
+                backups: Vec::new(),
+            }),
+            traffic: history.add(began + Duration::from_secs(1), scrape(1024)),
+            offsets: None,
+            problems: Vec::new(),
+        };
+        assert_eq!(
+            guests(&view).rows,
+            [["team", &bytes(3), "3 of 3", "2.0Ki of 1.0Mi", &bytes(0)]]
+        );
+    }
 
     #[test]
     fn many_long_names_fit_the_terminal_and_the_largest_lag_stays() {

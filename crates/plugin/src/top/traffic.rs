@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use rivven_broker_client::access::Usage;
+
 use crate::metrics::Metrics;
 
 /// Retention frees space in steps, so the trend needs more than the last interval.
@@ -29,6 +31,12 @@ pub struct Traffic {
     pub records_out: Option<Rates>,
     pub bytes_in: Option<Rates>,
     pub bytes_out: Option<Rates>,
+    /// The bytes of the requests of each login.
+    pub requests: Option<Rates>,
+    /// The bytes of the answers to each login.
+    pub responses: Option<Rates>,
+    /// What each guest namespace stores.
+    pub guests: BTreeMap<String, Usage>,
     /// Failed requests, by outcome.
     pub errors: Option<Rates>,
     /// The logins that a quota delays, each with its share of the time.
@@ -101,6 +109,9 @@ impl History {
             records_out: rates("records_out_total", "topic"),
             bytes_in: rates("record_bytes_in_total", "topic"),
             bytes_out: rates("record_bytes_out_total", "topic"),
+            requests: rates("request_bytes_total", "user"),
+            responses: rates("response_bytes_total", "user"),
+            guests: metrics.guests(),
             errors,
             limited,
         };

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use rivven_fsm::lag;
-use rivven_operator::api::{RivvenBackup, RivvenConnect};
+use rivven_operator::api::{RivvenBackup, RivvenClusterSpec, RivvenConnect};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -28,6 +28,8 @@ pub struct View {
 /// The statuses of the cluster, and of its connects and backups by their names.
 pub struct Objects {
     pub cluster: Value,
+    /// `None` if it is malformed.
+    pub spec: Option<RivvenClusterSpec>,
     pub connects: Vec<(String, Value)>,
     pub backups: Vec<(String, Value)>,
 }
@@ -95,6 +97,7 @@ impl Watcher {
         let status = |it: &Value| (access.name_of_dependent(it), it["status"].clone());
         Ok(Objects {
             cluster: cluster["status"].clone(),
+            spec: serde_json::from_value(cluster["spec"].clone()).ok(),
             connects: connects.found.iter().map(status).collect(),
             backups: backups.found.iter().map(status).collect(),
         })

@@ -10,13 +10,14 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kube::api::{DeleteParams, ListParams, LogParams};
+use kube::api::{DeleteParams, ListParams, LogParams, PostParams};
 use rivven_operator::names::CLIENT_PORT;
 use serde_json::{Value, json};
 
 use crate::server::{Error, Server, name_of};
 use crate::text::plain;
 
+const NAME_PREFIX: &str = "rivven-forwarder-";
 const CONTAINER: &str = "forwarder";
 const LOGIN_DIR: &str = "/etc/rivven";
 /// The forwarder exits when the plugin has been gone for this long, and Kubernetes then deletes the Job.
@@ -61,7 +62,9 @@ impl Forwarder {
                 return Ok(name.clone());
             }
         }
-        let job = server.create::<Job>(&job(user)?).await.map_err(|error| match error {
+        let mut job = job(user)?;
+        fit_limit_range(server, &mut job["spec"]["template"]).await;
+        let job = server.create::<Job>(&job).await.map_err(|error| match error {
             kube::Error::Api(status) if status.code == 403 => Error::Usage(format!(
                 "a guest reaches the broker through a Job in its own namespace, which needs the role edit: {}",
                 status.message
@@ -85,6 +88,27 @@ impl Forwarder {
         let log = server.api::<Pod>().logs(self.pod.as_ref()?, &params).await;
         Some(plain(&log.ok()?))
     }
+}
+
+/// Leaves the resources to the namespace's `LimitRange`, if that refuses ours and has defaults of its own.
+async fn fit_limit_range(server: &Server, template: &mut Value) {
+    let mut with_defaults = template.clone();
+    with_defaults["spec"]["containers"][0]["resources"] = json!({});
+    if !is_admitted(server, template).await && is_admitted(server, &with_defaults).await {
+        *template = with_defaults;
+    }
+}
+
+async fn is_admitted(server: &Server, template: &Value) -> bool {
+    let Ok(mut pod) = serde_json::from_value::<Pod>(template.clone()) else {
+        return false;
+    };
+    pod.metadata.generate_name = Some(NAME_PREFIX.to_owned());
+    let dry_run = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    server.api::<Pod>().create(&dry_run, &pod).await.is_ok()
 }
 
 fn state(pod: &Value) -> &Value {
@@ -171,7 +195,7 @@ fn job(user: &Value) -> Result<Value> {
     Ok(json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": { "generateName": "rivven-forwarder-", "labels": labels },
+        "metadata": { "generateName": NAME_PREFIX, "labels": labels },
         "spec": {
             "backoffLimit": 0, "ttlSecondsAfterFinished": 0, "activeDeadlineSeconds": DEADLINE_SECONDS,
             "template": { "metadata": { "labels": labels }, "spec": pod },

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rivven_broker_client::access::{Mode, Right};
+use rivven_broker_client::access::{Mode, RESTORE, Right};
 use rivven_protocol::{Request, Response};
 
 use super::gate::Gate;
@@ -14,6 +14,7 @@ use super::producers::Owner;
 use crate::frames::error;
 use crate::log::printable;
 use crate::metrics::Counter;
+use crate::workarounds::Client;
 
 pub(crate) const LOGIN_REQUIRED: &str =
     "AUTHENTICATION_REQUIRED: log in with SCRAM-SHA-256, as a RivvenUser of this cluster";
@@ -34,6 +35,32 @@ impl Caller<'_> {
     pub(crate) fn name_or_address(&self) -> String {
         self.name()
             .map_or_else(|| self.address.to_string(), str::to_owned)
+    }
+
+    /// The guest namespace of the login.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        let (_, in_force) = self.rules.as_ref()?;
+        in_force
+            .policy
+            .users
+            .get(self.name()?)?
+            .namespace
+            .as_deref()
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        let name = self.name_or_address();
+        // No login has a space in its name.
+        let namespace = self.namespace().map(|it| format!("namespace {it}"));
+        Client {
+            tenant: namespace.unwrap_or_else(|| name.clone()),
+            name,
+        }
+    }
+
+    pub(crate) fn is_restore(&self) -> bool {
+        let generated = self.name().and_then(|it| it.split_once(':'));
+        generated.is_some_and(|(kind, _)| kind == RESTORE)
     }
 
     pub(crate) fn owner(&self) -> Option<Owner<'_>> {

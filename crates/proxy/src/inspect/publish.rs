@@ -16,11 +16,13 @@ use crate::access::{Identity, Need};
 use crate::budget::in_time;
 use crate::frames::{Frames, Stream};
 use crate::metrics::{Amount, Traffic};
+use crate::quotas::{Growth, Storage};
 use crate::upstream::Upstream;
 use crate::workarounds::{Records, Workarounds};
 
 pub(super) struct Publishing<'a, S> {
     pub(super) topics: &'a Topics,
+    pub(super) storage: Option<&'a Storage>,
     pub(super) identity: &'a Identity<'a>,
     pub(super) workarounds: Option<&'a Workarounds>,
     pub(super) client: &'a mut Frames<S>,
@@ -37,7 +39,10 @@ impl<'a, S: Stream> Publishing<'a, S> {
         }
         let must_exist = topics::is_reserved(topic) || !caller.has(Need::Topic(Create, topic));
         drop(caller);
-        if must_exist && let Some(answer) = self.topics.refresh(topic, self.broker).await? {
+        self.storage = self.storage.filter(|it| it.counts(topic));
+        if (must_exist || self.storage.is_some())
+            && let Some(answer) = self.topics.refresh(topic, self.broker).await?
+        {
             return self.refuse_unread(answer).await;
         }
         let has_producer = decode::has_producer(self.client.buffered());
@@ -133,7 +138,25 @@ impl<'a, S: Stream> Publishing<'a, S> {
             }
             return Ok(Outcome::Relay);
         };
+        let mut _growing = None;
+        let mut over_quota = None;
+        if let Some(storage) = self.storage {
+            over_quota = storage.admit_records(topic, records.bytes).await?;
+            if over_quota.is_none() && !topics.exists(topic) {
+                match storage
+                    .admit_partitions(&Growth::creation(topic, None))
+                    .await?
+                {
+                    Ok(growing) => _growing = growing,
+                    Err(refusal) => over_quota = Some(refusal),
+                }
+            }
+        }
         let store = async {
+            // Only here, so that a duplicate is still acknowledged, and a transaction learns of the refusal.
+            if let Some(refusal) = over_quota {
+                return Ok(refusal);
+            }
             broker.forward(client).await?;
             broker.answer().await?;
             broker.decode().await

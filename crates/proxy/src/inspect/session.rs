@@ -20,17 +20,20 @@ use super::publish::{Publishing, check_end};
 use super::refused::Refused;
 use super::shared::{Inspector, Outcome};
 use super::tally::Tally;
-use super::throttle::{IDLE, Throttle};
+use super::throttle::Throttle;
 use super::topics::{self, reserved_name};
 use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, needs};
 use crate::budget::in_time;
 use crate::frames::{self, Frames, LENGTH, LINGER, Stream, error};
 use crate::holding::{Notice, Offer, is_announcement};
 use crate::metrics::{Counter, Ending, Timer, Traffic};
+use crate::quotas::{Connected, Growth};
 use crate::shutdown::Running;
 use crate::upstream::Upstream;
 use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds, managed_topics};
 
+/// Well before the broker's default timeout, whose close could cross a request.
+const IDLE: Duration = Duration::from_secs(20);
 /// The broker keeps the memory of a connection's largest request.
 const MAX_BYTES_KEPT: usize = 1 << 20;
 const MAX_BYTES_BEFORE_LOGIN: usize = 4 * 1024;
@@ -104,6 +107,24 @@ impl<'a, S: Stream> Session<'a, S> {
         Ok(())
     }
 
+    /// Counts the connection of a guest. Over the limit, its next request gets the refusal, and the session fails.
+    pub(crate) async fn count_guest(&mut self) -> Result<Option<Connected>> {
+        let caller = self.identity.caller();
+        let Some((quotas, namespace)) = self.inspector.quotas.as_ref().zip(caller.namespace())
+        else {
+            return Ok(None);
+        };
+        match quotas.connections.add(namespace) {
+            Ok(connected) => Ok(Some(connected)),
+            Err(refusal) => {
+                self.next().await?;
+                self.answer(Outcome::Answer(refusal), self.start_timer())
+                    .await?;
+                bail!("namespace {namespace} has too many connections")
+            }
+        }
+    }
+
     /// Serves requests until one side closes, which is an [`io::Error`], an application is idle, or
     /// the broker stops.
     ///
@@ -138,12 +159,16 @@ impl<'a, S: Stream> Session<'a, S> {
             let size = broker.while_open(self.next()).await?;
             self.check_size(size).await?;
             self.throttle
-                .begin(self.inspector, self.identity, self.client.buffered(), size);
+                .begin(self.inspector, self.identity, self.client.buffered());
             // Before the timer, because the alerts take a slow request for a slow broker.
-            self.throttle.wait(&mut broker, &mut running).await?;
+            let refusal = self.throttle.wait(size, &mut broker, &mut running).await?;
             let timer = self.start_timer();
             self.progress.begin_request();
-            let outcome = Box::pin(self.dispatch(&mut broker)).await?;
+            let outcome = match refusal {
+                Some(refusal) => Box::pin(self.refuse_delayed(refusal)).await,
+                None => Box::pin(self.dispatch(&mut broker)).await,
+            };
+            let outcome = outcome.inspect_err(|_| self.throttle.abandon(&self.client))?;
             let sent = self.respond(outcome, timer, &mut broker).await?;
             self.throttle.finish(&self.traffic, sent);
             self.count(&self.identity.caller(), size, sent);
@@ -214,6 +239,13 @@ impl<'a, S: Stream> Session<'a, S> {
         Box::pin(refused.unread(&mut self.client)).await
     }
 
+    /// Reads the request to its end first, because only then it shows whether another one waits behind it.
+    async fn refuse_delayed(&mut self, refusal: Response) -> Result<Outcome> {
+        self.note_refusal().await?;
+        in_time(self.client.skip()).await?;
+        Ok(Outcome::Answer(refusal))
+    }
+
     async fn dispatch(&mut self, broker: &mut Upstream) -> Result<Outcome> {
         let caller = self.identity.caller();
         if caller.must_log_in() {
@@ -224,6 +256,7 @@ impl<'a, S: Stream> Session<'a, S> {
             Ok(Head::Publish(publish)) => {
                 let publishing = Publishing {
                     topics: &self.inspector.topics,
+                    storage: self.inspector.storage(self.identity),
                     identity: self.identity,
                     workarounds: self.workarounds,
                     client: &mut self.client,
@@ -299,7 +332,15 @@ impl<'a, S: Stream> Session<'a, S> {
             Request::DeleteTopic { name } => Some(name.clone()),
             _ => None,
         };
+        let growth = Growth::of(&request).zip(inspector.storage(self.identity));
         let plan = self.plan(request);
+        let _growing = match growth.filter(|_| plan.is_ok()) {
+            Some((growth, storage)) => match storage.admit_partitions(&growth).await? {
+                Ok(growing) => growing,
+                Err(refusal) => return Ok(Outcome::Answer(refusal)),
+            },
+            None => None,
+        };
         let _deleting = match deleted.filter(|_| plan.is_ok()) {
             Some(topic) => Some(inspector.topics.forget(&topic).await),
             None => None,
@@ -309,7 +350,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 self.client.discard();
                 // While it waits, it counts for its own client only.
                 drop(reserved);
-                let client = self.identity.caller().name_or_address();
+                let client = self.identity.caller().client();
                 let answer = inspector.workarounds.answer(
                     *request,
                     memory,
@@ -440,7 +481,9 @@ impl<'a, S: Stream> Session<'a, S> {
                 partition: Partition { topic, index },
                 offset,
                 isolation_level,
-                wait: Duration::from_millis(max_wait_ms.unwrap_or(0)),
+                wait: self
+                    .throttle
+                    .shorten_poll(Duration::from_millis(max_wait_ms.unwrap_or(0))),
                 correlation: self.correlation,
                 peer: self.peer,
             }),
@@ -482,6 +525,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 .filter(|answer| !frames::says_logins_are_off(answer))
                 .map_or(Ending::OK, Ending::of),
         };
+        self.throttle.note_pipelining(&mut self.client);
         self.begin_answer();
         let mut tally = Tally::new();
         let sent = match outcome {

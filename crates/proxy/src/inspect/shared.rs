@@ -7,10 +7,10 @@ use rivven_protocol::Response;
 
 use super::answers::Advertised;
 use super::topics::Topics;
-use crate::access::ProducerIds;
+use crate::access::{Identity, ProducerIds};
 use crate::budget::Budget;
 use crate::metrics::{Ending, Metrics};
-use crate::quotas::Quotas;
+use crate::quotas::{Quotas, Storage};
 use crate::workarounds::{Page, Workarounds};
 
 pub(crate) struct Inspector {
@@ -45,6 +45,13 @@ impl Inspector {
             requests: Budget::in_proxy(),
             answers: Budget::in_proxy(),
         })
+    }
+
+    /// The limits of what guests store, unless the client is a restore. That brings back records which were
+    /// acknowledged once, and a quota must not cost any of them.
+    pub(super) fn storage(&self, identity: &Identity<'_>) -> Option<&Storage> {
+        let quotas = self.quotas.as_ref()?;
+        (!identity.caller().is_restore()).then_some(&quotas.storage)
     }
 }
 

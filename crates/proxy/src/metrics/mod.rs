@@ -2,6 +2,7 @@
 
 mod delays;
 mod encoding;
+mod guests;
 mod names;
 mod operations;
 mod registry;
@@ -9,6 +10,7 @@ mod scrape;
 mod topics;
 mod users;
 
+pub(crate) use guests::GuestUsage;
 pub(crate) use names::{OPERATIONS, UNKNOWN_OPERATION};
 pub(crate) use operations::{Ending, Timer};
 pub(crate) use registry::Metrics;

@@ -71,6 +71,7 @@ impl Ending {
             }
             ("UNKNOWN_GROUP" | "UNKNOWN_PARTITION", _) | (_, Class::NotFound) => Self("not_found"),
             (_, Class::AlreadyExists) => Self("already_exists"),
+            (_, Class::OverQuota) => Self("over_quota"),
             (_, Class::Overloaded) => Self::THROTTLED,
             _ if code.starts_with("INVALID_") || code.ends_with("_TOO_LARGE") => Self::INVALID,
             // The broker has no code for a missing group or partition.

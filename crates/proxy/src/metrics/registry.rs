@@ -16,6 +16,7 @@ use rivven_broker_client::access::Direction;
 
 use super::delays::Delays;
 use super::encoding::Series;
+use super::guests::GuestUsage;
 use super::operations::Operations;
 use super::scrape::{Chunks, Scrapes};
 use super::topics::{DiskSizes, Topics, Traffic};
@@ -90,13 +91,19 @@ impl Metrics {
     }
 
     /// Returns the text that follows the broker's.
-    pub(crate) fn scrape(self: &Arc<Self>, disk: DiskSizes, is_broker_up: bool) -> Result<Chunks> {
+    pub(crate) fn scrape(
+        self: &Arc<Self>,
+        disk: DiskSizes,
+        guests: GuestUsage,
+        is_broker_up: bool,
+    ) -> Result<Chunks> {
         self.scrapes.join(Instant::now(), || {
             let mut registry = Registry::default();
             let Series(name, help) = BROKER_UP;
             registry.register(name, help, ConstGauge::new(i64::from(is_broker_up)));
             registry.register_collector(Box::new(self.clone()));
             registry.register_collector(Box::new(disk));
+            registry.register_collector(Box::new(guests));
             // The broker's last line may lack its end.
             let mut buffer = "\n".to_owned();
             text::encode_registry(&mut buffer, &registry)?;
@@ -154,7 +161,7 @@ mod tests {
             topics: names.iter().cloned().zip(0..).take(MAX_TOPICS).collect(),
             ..DiskSizes::default()
         };
-        let chunks = metrics.scrape(disk, true).unwrap();
+        let chunks = metrics.scrape(disk, GuestUsage::default(), true).unwrap();
         let text = String::from_utf8(chunks.flat_map(Result::unwrap).collect()).unwrap();
         assert!(text.contains("# TYPE rivven_proxy_requests_total counter\n"));
         assert!(text.contains(r#"requests_total{user="a\"b",topic="orders"} 1"#));

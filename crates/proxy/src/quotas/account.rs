@@ -1,16 +1,20 @@
 //! What each login owes, and the task that pays it from the buckets of the login and of its namespace.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rivven_broker_client::access::{Direction, Policy};
+use rivven_broker_client::access::{Direction, LimitedLogins, Policy};
+use rivven_protocol::Response;
 use tokio::sync::watch;
 
 use super::bucket::Bucket;
+use super::connections::Connections;
+use super::limits;
+use super::storage::Storage;
 use crate::access::Gate;
 use crate::metrics::Metrics;
 use crate::workarounds::Workarounds;
@@ -25,6 +29,8 @@ const RECENT: Duration = Duration::from_mins(2);
 type Key = (String, Direction);
 
 pub(crate) struct Quotas {
+    pub(crate) storage: Storage,
+    pub(crate) connections: Connections,
     gate: Arc<Gate>,
     metrics: Arc<Metrics>,
     workarounds: Arc<Workarounds>,
@@ -36,16 +42,19 @@ pub(crate) struct Quotas {
 struct Account {
     bucket: Bucket,
     balance: watch::Sender<Balance>,
+    /// Publishes wait for it in the order of their arrival, so that only one at a time adds to the debt.
+    turn: tokio::sync::Mutex<()>,
     /// The fetches that wait, or whose page is not charged yet.
     fetches: AtomicU64,
     last_delay: Mutex<Option<Instant>>,
 }
 
-/// Both sums only grow.
 #[derive(Clone, Copy, Default)]
 struct Balance {
     charged: u64,
     paid: u64,
+    /// A task runs that pays the rest.
+    is_paying: bool,
 }
 
 /// The limits of a login in one direction.
@@ -92,8 +101,8 @@ pub(crate) struct Ticket {
     quotas: Arc<Quotas>,
     key: Key,
     account: Arc<Account>,
-    /// The request may run once this sum is paid.
-    due: u64,
+    /// What the request has added to the debt.
+    charged: usize,
 }
 
 impl Quotas {
@@ -103,6 +112,8 @@ impl Quotas {
         workarounds: Arc<Workarounds>,
     ) -> Self {
         Self {
+            storage: Storage::new(gate.clone(), workarounds.clone()),
+            connections: Connections::default(),
             gate,
             metrics,
             workarounds,
@@ -111,35 +122,25 @@ impl Quotas {
         }
     }
 
-    /// Returns `None` if the login has no limit. `size` is that of the request.
-    pub(crate) fn ticket(
-        self: &Arc<Self>,
-        login: &str,
-        direction: Direction,
-        size: usize,
-    ) -> Option<Ticket> {
+    /// Returns `None` if the login has no limit.
+    pub(crate) fn ticket(self: &Arc<Self>, login: &str, direction: Direction) -> Option<Ticket> {
         Rates::of(&self.gate.policy(), login, direction).lowest()?;
         let key = (login.to_owned(), direction);
         let account = self.account(&key);
-        let mut ticket = Ticket {
+        if direction == Direction::Consume {
+            account.fetches.fetch_add(1, Ordering::Relaxed);
+        }
+        Some(Ticket {
             quotas: self.clone(),
             key,
             account,
-            due: 0,
-        };
-        ticket.due = match direction {
-            Direction::Produce => ticket.charge(size),
-            Direction::Consume => {
-                ticket.account.fetches.fetch_add(1, Ordering::Relaxed);
-                ticket.charge(0)
-            }
-        };
-        Some(ticket)
+            charged: 0,
+        })
     }
 
     /// The logins whose requests were delayed recently.
-    pub(crate) fn limited(&self) -> BTreeMap<String, BTreeSet<Direction>> {
-        let mut limited = BTreeMap::<_, BTreeSet<_>>::new();
+    pub(crate) fn limited(&self) -> LimitedLogins {
+        let mut limited = LimitedLogins::new();
         for ((login, direction), account) in &*self.accounts.lock() {
             if account
                 .last_delay
@@ -168,7 +169,7 @@ impl Quotas {
     async fn pay(self: Arc<Self>, (login, direction): Key, account: Arc<Account>) {
         let mut is_owed = true;
         while is_owed {
-            let Balance { charged, paid } = *account.balance.borrow();
+            let Balance { charged, paid, .. } = *account.balance.borrow();
             let (policy, began) = (self.gate.policy(), Instant::now());
             let rates = Rates::of(&policy, &login, direction);
             let slice = (charged - paid).min(rates.slice());
@@ -188,18 +189,47 @@ impl Quotas {
                     .extend_transactions(&login, began.elapsed());
             }
             account.balance.send_modify(|it| {
-                it.paid += slice;
-                is_owed = it.paid < it.charged;
+                // A refund may have lowered the debt meanwhile.
+                it.paid = (it.paid + slice).min(it.charged);
+                it.is_paying = it.paid < it.charged;
+                is_owed = it.is_paying;
             });
         }
     }
 }
 
 impl Ticket {
-    /// Waits until the request may run. It can be cancelled.
-    pub(crate) async fn wait(&self) {
-        let mut balance = self.account.balance.subscribe();
-        let _ = balance.wait_for(|it| it.paid >= self.due).await;
+    pub(crate) const fn direction(&self) -> Direction {
+        self.key.1
+    }
+
+    /// Waits until the earlier requests are paid, and then charges a publish for its `size`. It can be cancelled.
+    pub(crate) async fn wait(&mut self, size: usize) {
+        let account = self.account.clone();
+        let mut balance = account.balance.subscribe();
+        if self.direction() == Direction::Produce {
+            let _turn = account.turn.lock().await;
+            let _ = balance.wait_for(|it| it.paid == it.charged).await;
+            self.charge(size);
+        } else {
+            let due = balance.borrow().charged;
+            let _ = balance.wait_for(|it| it.paid >= due).await;
+        }
+    }
+
+    /// The answer to a publish that has waited too long.
+    pub(crate) fn refusal(&self) -> Response {
+        let ((login, direction), policy) = (&self.key, self.quotas.gate.policy());
+        let rates = Rates::of(&policy, login, *direction);
+        let own = rates.own.map(|rate| format!("its own quota of {rate}"));
+        let shared = rates
+            .shared
+            .map(|(namespace, rate)| format!("the quota of namespace {namespace} of {rate}"));
+        let quotas: Vec<_> = own.into_iter().chain(shared).collect();
+        limits::refusal(&format!(
+            "user {login} has waited too long for {} produceBytesPerSecond, so the records were not stored: send them again later",
+            quotas.join(" and ")
+        ))
     }
 
     /// The bytes that this fetch should ask for. All fetches that wait run at once, so they share one allowance.
@@ -210,24 +240,27 @@ impl Ticket {
         rate.map_or(u64::MAX, |it| it / PAGES_PER_SECOND / fetches)
     }
 
-    /// Adds to what the login owes, and returns the sum.
-    pub(crate) fn charge(&self, bytes: usize) -> u64 {
-        let mut before = Balance::default();
+    /// Adds to what the login owes.
+    pub(crate) fn charge(&mut self, bytes: usize) {
+        self.charged += bytes;
+        let mut was_paying = false;
         // Only a payment concerns those who wait.
         self.account.balance.send_if_modified(|it| {
-            before = *it;
             it.charged += bytes as u64;
+            was_paying = std::mem::replace(&mut it.is_paying, true);
             false
         });
-        // The task ends as it pays the last byte, so exactly one runs while something is owed.
-        if before.paid == before.charged && bytes > 0 {
-            tokio::spawn(
-                self.quotas
-                    .clone()
-                    .pay(self.key.clone(), self.account.clone()),
-            );
+        if !was_paying {
+            let quotas = self.quotas.clone();
+            tokio::spawn(quotas.pay(self.key.clone(), self.account.clone()));
         }
-        before.charged + bytes as u64
+    }
+
+    /// Takes back the charge for the `bytes` that have never arrived, as far as it is not paid yet.
+    pub(crate) fn refund(&self, bytes: usize) {
+        self.account.balance.send_modify(|it| {
+            it.charged -= (bytes.min(self.charged) as u64).min(it.charged - it.paid);
+        });
     }
 }
 

@@ -35,9 +35,9 @@ pub(super) struct Disk {
     pub(super) io_error: IoError,
     pub(super) compaction: Guard,
     /// The broker's data directory.
-    data: PathBuf,
+    pub(super) data: PathBuf,
     broker: SocketAddrV4,
-    volume: watch::Sender<Arc<Volume>>,
+    pub(super) volume: watch::Sender<Arc<Volume>>,
     /// See [`Contents::expired_bytes`].
     expired: AtomicU64,
 }
@@ -96,7 +96,7 @@ impl Disk {
         let before = self.reserve.before_measuring().await;
         let data = self.data.clone();
         let measure = move || {
-            let volume = Volume::measure(&data)?;
+            let volume = Volume::measure(&data, |_| true)?;
             let bytes = volume.sum(|it| it.preallocated);
             anyhow::Ok((volume, preallocation::share(&data, bytes).then_some(bytes)))
         };

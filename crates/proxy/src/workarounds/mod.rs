@@ -29,7 +29,8 @@ mod writes;
 
 pub(crate) use deletions::managed_topics;
 pub(crate) use groups::Assignment;
-pub(crate) use peer::Peer;
+pub(crate) use peer::{Client, Peer};
 pub(crate) use reads::{Fetch, Page};
 pub(crate) use requests::{Options, Workarounds};
+pub(crate) use volume::{Footprint, Volume};
 pub(crate) use writes::{Records, Sequence};

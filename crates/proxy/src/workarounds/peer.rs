@@ -4,6 +4,14 @@
 //! workarounds hide from applications: a connection ends with the broker's process, and a read
 //! returns nothing where records are missing.
 
+/// Who has sent a request.
+pub(crate) struct Client {
+    /// The user, or without a login the address.
+    pub(crate) name: String,
+    /// For whom the request counts against shared limits: the client's guest namespace, or else the client.
+    pub(crate) tenant: String,
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Peer {
     /// It gets only committed records, unless it asks for the others. Most clients cannot ask for a level.

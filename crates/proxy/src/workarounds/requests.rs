@@ -17,11 +17,12 @@ use super::deletions::{Deletions, managed_topics};
 use super::disk::Disk;
 use super::groups::{Assignment, Groups};
 use super::idempotence::{Producer, Producers};
-use super::peer::Peer;
+use super::peer::{Client, Peer};
 use super::reads::{Fetch, Page, Reading, Reads};
 use super::settings::Settings;
 use super::table::Table;
 use super::transactions::Transactions;
+use super::volume::Volume;
 use super::volume_id::VolumeId;
 use crate::budget::Budget;
 use crate::frames::error;
@@ -63,7 +64,7 @@ pub(crate) struct Workarounds {
     version: Arc<Version>,
     groups: Groups,
     pub(super) reads: Reads,
-    /// By client, for the decoded requests that wait in [`Self::answer`].
+    /// By tenant, for the decoded requests that wait in [`Self::answer`].
     waiting: Table<String, Option<Budget>>,
 }
 
@@ -125,6 +126,16 @@ impl Workarounds {
     /// What the operator reports about the broker's volume.
     pub(crate) async fn disk_health(&self) -> Option<Value> {
         Some(self.disk.as_ref()?.health().await)
+    }
+
+    /// The broker's data directory, if the proxy sees it.
+    pub(crate) fn data_directory(&self) -> Option<&Path> {
+        Some(&self.disk.as_ref()?.data)
+    }
+
+    /// The last measurement of that directory, which can be ten seconds old.
+    pub(crate) fn volume(&self) -> Option<Arc<Volume>> {
+        Some(self.disk.as_ref()?.volume.borrow().clone())
     }
 
     pub(crate) async fn volume_id(&self) -> Option<&str> {
@@ -238,18 +249,18 @@ impl Workarounds {
         }
     }
 
-    /// `client` is the user, or without a login the address. The request takes `memory` bytes.
+    /// The request takes `memory` bytes.
     pub(crate) async fn answer(
         &self,
         request: Request,
         memory: usize,
-        (client, peer): (String, Peer),
+        (client, peer): (Client, Peer),
         has_login: impl Fn() -> bool,
         assignment: &mut Assignment,
         broker: &mut Upstream,
     ) -> Result<Response> {
         let reserved = {
-            let mut budget = self.waiting.lock(client.clone()).await;
+            let mut budget = self.waiting.lock(client.tenant.clone()).await;
             budget
                 .get_or_insert_with(Budget::of_client)
                 .try_reserve(memory)
@@ -257,7 +268,8 @@ impl Workarounds {
         // To wait for room would keep the request in memory too.
         let Some(_reserved) = reserved else {
             return Ok(error(format!(
-                "BUFFER_FULL: too many large requests of {client} are waiting: send this one again later"
+                "BUFFER_FULL: too many large requests of {} are waiting: send this one again later",
+                client.tenant
             )));
         };
         let of_operator = match &request {

@@ -48,14 +48,27 @@ pub(super) struct Segment {
     pub(super) bytes: u64,
 }
 
+/// What a topic takes of the quota of its namespace.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Footprint {
+    /// A deleted topic has none.
+    pub(crate) partitions: u64,
+    pub(crate) closed_bytes: u64,
+    /// What a deleted topic has left in its last segments, of each at most [`LARGE_SEGMENT`].
+    pub(crate) left_bytes: u64,
+}
+
 impl Volume {
     /// `data` is the broker's data directory.
-    pub(super) fn measure(data: &Path) -> io::Result<Self> {
+    pub(crate) fn measure(data: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Self> {
         let mut topics = BTreeMap::new();
         let folders = entries(data)?;
         let listed = closed::listed(data);
         for (name, metadata) in folders {
             if !metadata.is_dir() || name.starts_with('.') || !name.chars().all(is_name_character) {
+                continue;
+            }
+            if !is_wanted(&name) {
                 continue;
             }
             let partitions = partitions(&data.join(&name));
@@ -76,6 +89,10 @@ impl Volume {
         })
     }
 
+    pub(crate) fn footprints(&self) -> impl Iterator<Item = (&String, Footprint)> {
+        self.topics.iter().map(|(name, it)| (name, it.footprint()))
+    }
+
     pub(super) fn sum(&self, figure: impl Fn(&PartitionFiles) -> u64) -> u64 {
         self.topics.values().map(|it| it.sum(&figure)).sum()
     }
@@ -90,6 +107,20 @@ impl Volume {
 }
 
 impl TopicFiles {
+    fn footprint(&self) -> Footprint {
+        let mut footprint = Footprint {
+            closed_bytes: self.sum(PartitionFiles::closed_bytes),
+            ..Footprint::default()
+        };
+        if self.is_deleted {
+            let last_segments = self.partitions.iter().filter_map(|it| it.segments.last());
+            footprint.left_bytes = last_segments.map(|it| it.bytes.min(LARGE_SEGMENT)).sum();
+        } else {
+            footprint.partitions = self.partitions.len() as u64;
+        }
+        footprint
+    }
+
     pub(super) fn sum(&self, figure: impl Fn(&PartitionFiles) -> u64) -> u64 {
         self.partitions.iter().map(figure).sum()
     }

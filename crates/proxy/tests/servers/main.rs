@@ -10,6 +10,7 @@ mod deletions;
 mod examples;
 mod forwarder;
 mod frames;
+mod guests;
 mod http;
 mod limits;
 mod logins;

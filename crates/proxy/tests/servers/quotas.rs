@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use rivven_broker_client::wire;
 use rivven_protocol::{Request, Response};
 use rivven_test_support::bounds;
 use rivven_test_support::wait::eventually;
 use rivven_test_support::wire::{consume, create_topic, publish, publish_batch};
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::support::access::{idempotent, policy, user};
+use crate::support::access::{assert_contains, idempotent, policy, user};
 use crate::support::client::{Client, handshake};
 use crate::support::pod::Pod;
 use crate::transactions::request;
@@ -132,13 +134,15 @@ async fn until_delayed(pod: &Pod) {
 }
 
 #[tokio::test]
-async fn a_record_above_the_allowance_passes_late_and_no_name_of_a_client_is_exempt() {
+async fn a_record_above_the_allowance_delays_the_next_and_no_name_of_a_client_is_exempt() {
     let pod = Pod::guarded(&own("produce", 32 * KIB));
     let _running = pod.start_with_orders().await;
     let mut stream = pod.as_user("app").await;
     stream.ok(&handshake("rivven-backup")).await;
     let began = Instant::now();
     stream.ok(&record(96 * KIB)).await;
+    assert_eq!(pod.stored_orders().await, 1);
+    stream.ok(&record(1)).await;
     assert!(
         began.elapsed() >= Duration::from_secs(2),
         "{:?}",
@@ -150,7 +154,7 @@ async fn a_record_above_the_allowance_passes_late_and_no_name_of_a_client_is_exe
         health["proxy"]["limitedLogins"],
         json!({ "app": ["produce"] })
     );
-    assert_eq!(pod.stored_orders().await, 1);
+    assert_eq!(pod.stored_orders().await, 2);
 }
 
 #[tokio::test]
@@ -158,17 +162,18 @@ async fn a_waiting_publish_holds_up_nobody_else_and_runs_when_its_quota_is_remov
     let pod = Pod::guarded(&own("produce", KIB));
     let _running = pod.start_with_orders().await;
     let (mut waiting, mut second) = (pod.as_user("app").await, pod.as_user("app").await);
-    // At this rate, it would wait for over 15 minutes.
+    // At this rate, its debt lasts for over 15 minutes.
     let large = record(1000 * KIB);
+    waiting.ok(&large).await;
     let meanwhile = async {
         until_delayed(&pod).await;
         pod.as_user("neighbour").await.ok(&large).await;
         second.ok(&consume("orders", 0, 0)).await;
-        assert_eq!(pod.stored_orders().await, 1);
+        assert_eq!(pod.stored_orders().await, 2);
         pod.apply(&limiting(&json!({}), &json!({}))).await;
     };
     tokio::join!(waiting.ok(&large), meanwhile);
-    assert_eq!(pod.stored_orders().await, 2);
+    assert_eq!(pod.stored_orders().await, 3);
 }
 
 #[tokio::test]
@@ -189,11 +194,69 @@ async fn a_waiting_publish_does_not_hold_up_a_restart_and_is_not_lost() {
         );
     };
     let large = record(1000 * KIB);
+    stream.ok(&large).await;
     let (answer, ()) = tokio::join!(stream.ok(&large), restart);
     assert!(
-        matches!(answer, Response::Published { offset: 0, .. }),
+        matches!(answer, Response::Published { offset: 1, .. }),
         "{answer:?}"
     );
+}
+
+#[tokio::test]
+async fn pipelined_requests_share_twenty_seconds_and_then_a_publish_is_refused_and_a_fetch_gets_one_record()
+ {
+    let pod = Pod::guarded(&limiting(
+        &json!({}),
+        &json!({ "produce": KIB, "consume": KIB }),
+    ));
+    let _running = pod.start_with_orders().await;
+    let (mut producer, mut consumer) = (
+        pod.as_user("team.flood").await,
+        pod.as_user("team.flood").await,
+    );
+    producer.ok(&record(1000 * KIB)).await;
+    let small = publish_batch("orders", 0, vec![vec![b'x']; 9]);
+    pod.as_user("neighbour").await.ok(&small).await;
+    consumer.ok(&consume("orders", 0, 0)).await;
+    let began = Instant::now();
+    for _ in 0..3 {
+        producer.submit(&record(40 * KIB)).await;
+        consumer.submit(&consume("orders", 0, 1)).await;
+    }
+    for _ in 0..3 {
+        assert_contains(
+            producer.answer().await,
+            "QUOTA_EXCEEDED: user team.flood has waited too long for the quota of namespace team of 1024",
+        );
+        let page = consumer.answer().await;
+        assert!(
+            matches!(&page, Response::Messages { messages } if messages.len() == 1),
+            "{page:?}"
+        );
+    }
+    assert!(
+        (20..30).contains(&began.elapsed().as_secs()),
+        "{:?}",
+        began.elapsed()
+    );
+    assert_eq!(pod.stored_orders().await, 10);
+}
+
+#[tokio::test]
+async fn a_producer_that_closes_has_its_record_stored_and_pays_only_for_what_has_arrived() {
+    let pod = Pod::guarded(&own("produce", 8 * KIB));
+    let _running = pod.start_with_orders().await;
+    pod.as_user("app").await.ok(&record(16 * KIB)).await;
+    pod.as_user("app").await.submit(&record(1)).await;
+    eventually("the record", async || pod.stored_orders().await == 2).await;
+
+    // Each would cost two minutes.
+    let frame = wire::frame(&record(1000 * KIB), 0).unwrap();
+    for mut stream in connections(&pod, "app", 3).await {
+        stream.write_all(&frame[..2000]).await.unwrap();
+    }
+    pod.as_user("app").await.ok(&record(1)).await;
+    assert_eq!(pod.stored_orders().await, 3);
 }
 
 #[tokio::test]
@@ -206,6 +269,7 @@ async fn a_delay_does_not_count_against_the_deadline_of_a_transaction() {
     stream
         .ok(&idempotent((producer, epoch), 0, 56 * KIB as usize))
         .await;
+    stream.ok(&idempotent((producer, epoch), 1, 1)).await;
     stream.ok(&request("Commit", producer, None)).await;
 }
 
@@ -224,9 +288,10 @@ async fn a_flood_does_not_starve_another_login_of_its_namespace() {
         produce(&mut webhook, &request, time)
     );
     let (flood, webhook) = (flood.latencies.len(), webhook.latencies.len());
-    // Four seconds and the one that is saved up allow 80 records. By connections, the webhook would get 4 of them.
+    // Four seconds and the one that is saved up allow 80 records, and each login owes one more. By connections, the
+    // webhook would get 4 of them.
     assert!(
-        flood + webhook <= 80 && webhook >= 12,
+        flood + webhook <= 82 && webhook >= 12,
         "{flood} and {webhook}"
     );
 }
@@ -251,6 +316,7 @@ async fn a_forwarder_exits_by_itself_only_while_no_client_is_connected() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     // The forwarder also outlasts a delay of four seconds.
     stream.ok(&record(40 * KIB)).await;
+    stream.ok(&record(1)).await;
     drop(stream);
     assert_eq!(forwarder.exit_code().await, Some(0));
 }
@@ -311,6 +377,23 @@ mod long {
                 assert_eq!(stored(&pod).await, acknowledged);
                 assert!(shares.iter().all(|it| range.contains(it)), "{shares:?}");
             }
+        }
+
+        #[tokio::test]
+        async fn records_of_ten_seconds_allowance_get_the_limit_too() {
+            let (rate, time) = (64 * KIB, Duration::from_secs(bounds::limit(300, 35)));
+            let pod = Pod::guarded(&own("produce", rate));
+            let _running = pod.start_with_orders().await;
+            let mut streams = connections(&pod, "app", 1).await;
+            let produced = produce(&mut streams, &record(10 * rate), time).await;
+            let published = u32::try_from(produced.latencies.len()).unwrap() * 10 * rate;
+            let share = share_of(rate, published, time);
+            println!("records of ten seconds' allowance: produced {share:.2} of the limit");
+            assert_eq!(stored(&pod).await, produced.offsets);
+            assert!(
+                bounds::limit(0.9..=1.1, 0.8..=1.2).contains(&share),
+                "{share}"
+            );
         }
 
         #[tokio::test]

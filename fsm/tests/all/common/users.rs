@@ -3,7 +3,7 @@
 use rivven_fsm::access::PolicySync;
 use rivven_fsm::facts::{Cluster, Presence};
 use rivven_fsm::reconcile::Meta;
-use rivven_fsm::user::{ClusterAccess, Connection, Observation, PasswordState};
+use rivven_fsm::user::{ClusterAccess, Connection, Observation, PasswordState, Restrictions};
 
 /// A new user on a cluster where no proxy checks the logins.
 pub fn new_user(login: &str, cluster: Cluster) -> Observation {
@@ -24,5 +24,6 @@ pub fn new_user(login: &str, cluster: Cluster) -> Observation {
         password: PasswordState::default(),
         next_read: None,
         ignored: Vec::new(),
+        restrictions: Restrictions::default(),
     }
 }

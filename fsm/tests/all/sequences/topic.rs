@@ -343,6 +343,7 @@ impl World for Topic {
             );
         }
         match (step, &mut self.stored) {
+            (Step::KeepLimits, _) => panic!("the cluster of this world keeps no limits"),
             (Step::Claim { cluster_uid }, stored) => {
                 if stored.is_some() && !is_ours {
                     checks.require(

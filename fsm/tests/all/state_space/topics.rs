@@ -63,6 +63,7 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
                     absent || (there && (mine || (o.adopt && o.adoptable && o.unread.is_none())));
                 nth == 0 && this && free && o.owners.other_owner.is_none() && o.deletion.is_none()
             }
+            topic::Step::KeepLimits => o.retention.has_limits_to_keep,
             topic::Step::Create { .. } => claimed && absent && o.owners.other_owner.is_none(),
             topic::Step::Empty { .. } | topic::Step::AdoptRecords => {
                 let deletes = *step != topic::Step::AdoptRecords;

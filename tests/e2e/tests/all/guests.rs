@@ -60,6 +60,22 @@ impl Guest {
         self.shell(&work).await
     }
 
+    /// Follows the manual. Only the owner's operator removes the finalizers of the guest's objects.
+    async fn leave(&self, owner: &Place) -> Result<()> {
+        let [of_team, of_owner] = blocks(PAGE, "A team leaves")?;
+        self.shell(&of_team).await?;
+        let namespace = &self.0.namespace;
+        let of_owner = of_owner
+            .replace("billing", namespace)
+            .replace(" -n brokers", "");
+        owner.shell(&of_owner).await?;
+        let spec = owner
+            .shell("kubectl get rivvencluster shared -o jsonpath={.spec}")
+            .await?;
+        ensure!(!spec.contains(namespace), "{spec}");
+        Ok(())
+    }
+
     async fn has_no_forwarder(&self) -> Result<()> {
         wait::until("the end of the forwarders", || async {
             let jobs = self
@@ -72,6 +88,40 @@ impl Guest {
     }
 }
 
+/// One guest writes until it is refused, and asks for more partitions, while the other goes on.
+async fn exhaust_quota(owner: &Place, greedy: &Guest, quiet: &Guest) -> Result<()> {
+    let quota = json!({ "produceBytesPerSecond": "1Mi", "partitions": 2, "storageBytes": "1Mi" });
+    let patch = json!({ "spec": { "namespaceQuotas": { &greedy.0.namespace: quota } } });
+    owner
+        .shell(&format!(
+            "kubectl patch rivvencluster shared --type=merge -p '{patch}'"
+        ))
+        .await?;
+    let flood = r"kubectl wait rivvenuser/app --for=jsonpath={.status.namespaceQuota.produceBytesPerSecond}=1048576 --timeout=2m
+        head -c 8000000 /dev/zero | tr '\0' x | fold -w 100000 | kubectl rivven produce billing.invoices || true";
+    let meanwhile = "seq 101 120 | kubectl rivven produce billing.invoices";
+    tokio::try_join!(
+        greedy.prints(flood, "QUOTA_EXCEEDED"),
+        quiet.shell(meanwhile)
+    )?;
+    let reported = "kubectl wait rivvenuser/app --for=condition=RecordsAccepted=False --timeout=2m; ! kubectl rivven status";
+    let status = greedy
+        .prints(reported, "have reached the quota of 1048576 storageBytes")
+        .await?;
+    ensure!(!status.contains(&quiet.0.namespace), "{status}");
+    let grow = r#"kubectl patch rivventopic invoices --type=merge -p '{"spec":{"partitions":3}}'
+        kubectl wait rivventopic/invoices --for=jsonpath={.status.reason}=BrokerRefused --timeout=1m
+        kubectl get rivventopics -o wide
+        kubectl patch rivventopic invoices --type=merge -p '{"spec":{"partitions":1}}'"#;
+    let printed = greedy.prints(grow, "billing.invoices").await?;
+    ensure!(printed.contains("would exceed its quota of 2"), "{printed}");
+    let read = "echo 121 | kubectl rivven produce billing.invoices; kubectl rivven consume billing.invoices | cut -c1-20";
+    let records: Vec<_> = (101..=121).map(|it| it.to_string()).collect();
+    let printed = quiet.shell(read).await?;
+    ensure!(records.iter().all(|it| printed.contains(it)), "{printed}");
+    Ok(())
+}
+
 #[tokio::test]
 async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> {
     let (first, second) = (Guest::new("first").await?, Guest::new("second").await?);
@@ -82,7 +132,8 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
         .await?;
     let spec = json!({
         "allowedNamespaces": guests,
-        "namespaceQuotas": { "*": { "produceBytesPerSecond": 65536 } },
+        "namespaceQuotas": { "*": { "produceBytesPerSecond": "64Ki", "partitions": 2, "storageBytes": "1Mi" } },
+        "config": { "logSegmentBytes": 1_048_576 },
         "tls": { "enabled": true },
         "auth": { "enabled": true, "mechanism": "scram" },
     });
@@ -137,9 +188,9 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
     );
     first.prints(&rewind, "scale rivvenconnect p").await?;
 
-    // Four seconds' allowance, of which one is saved up.
+    // Ten seconds' allowance, for which the next record waits.
     second
-        .shell("head -c 262144 /dev/zero | tr '\\0' x | kubectl rivven produce billing.invoices")
+        .shell("head -c 655360 /dev/zero | tr '\\0' x | kubectl rivven produce billing.invoices; echo x | kubectl rivven produce billing.invoices")
         .await?;
     let metrics = owner.http("pod/rivven-shared-0", 9090, "/metrics").await?;
     let delay = format!(
@@ -151,12 +202,9 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
         read -r <&3; kill -9 $!; kubectl get jobs"#;
     second.prints(killed, "rivven-forwarder-").await?;
     second.has_no_forwarder().await?;
-    // Only the owner's operator removes the finalizers of the guests' objects.
+    Box::pin(exhaust_quota(&owner, &first, &second)).await?;
     for guest in [&first, &second] {
-        let kinds = "rivvenconnects,rivventopics,rivvenusers";
-        guest
-            .shell(&format!("kubectl delete {kinds} --all --timeout=2m"))
-            .await?;
+        Box::pin(guest.leave(&owner)).await?;
     }
     owner
         .shell(&format!("{ROLES} | kubectl delete -f -"))

@@ -23,10 +23,11 @@ use crate::upstream::Upstream;
 use crate::workarounds::clock::{Millis, now};
 use crate::workarounds::idempotence::Producers;
 use crate::workarounds::loss::Loss;
+use crate::workarounds::peer::Client;
 use crate::workarounds::records::{self, Filtered};
 
 const MAX_OPEN: usize = 256;
-const MAX_OPEN_PER_CLIENT: usize = 64;
+const MAX_OPEN_PER_TENANT: usize = 64;
 /// From so many aborted ranges on, those of deleted records are forgotten.
 const PRUNE_FROM: usize = 12_500;
 /// For the consumer offsets of one transaction.
@@ -104,7 +105,7 @@ impl Transactions {
         &self,
         producer: u64,
         request: Request,
-        client: String,
+        client: Client,
         note_commit: impl Fn(&str, &str),
         broker: &mut Upstream,
     ) -> Result<Response> {
@@ -205,20 +206,19 @@ impl Transactions {
                 ));
             }
             let all = open.values().filter_map(|it| it.terms.as_ref());
-            let own = all.filter(|it| it.client == terms.client).count();
-            if own >= MAX_OPEN_PER_CLIENT || open.len() >= MAX_OPEN {
+            let tenant = &terms.client.tenant;
+            let own = all.filter(|it| it.client.tenant == *tenant).count();
+            if own >= MAX_OPEN_PER_TENANT || open.len() >= MAX_OPEN {
                 return Err(error(format!(
-                    "TRANSACTION_ERROR: TooManyTransactions: {} has {own} of {MAX_OPEN_PER_CLIENT} open, and all clients {} of {MAX_OPEN}: end some, or wait for their timeout",
-                    terms.client,
+                    "TRANSACTION_ERROR: TooManyTransactions: {tenant} has {own} of {MAX_OPEN_PER_TENANT} open, and all clients {} of {MAX_OPEN}: end some, or wait for their timeout",
                     open.len()
                 )));
             }
-            if let Some(wait) = ledger.allowances.wait(&terms.client, Instant::now())
+            if let Some(wait) = ledger.allowances.wait(tenant, Instant::now())
                 && ledger.is_large()
             {
                 return Err(error(format!(
-                    "TRANSACTION_ERROR: the cluster has over {LARGE} ranges of aborted records, and {} keeps adding to them: begin again in {} seconds, and abort less; deleting old records frees their ranges",
-                    terms.client,
+                    "TRANSACTION_ERROR: the cluster has over {LARGE} ranges of aborted records, and {tenant} keeps adding to them: begin again in {} seconds, and abort less; deleting old records frees their ranges",
                     wait.as_secs() + 1
                 )));
             }
@@ -281,7 +281,7 @@ impl Transactions {
     pub(crate) fn extend(&self, client: &str, delay: Duration) {
         let mut ledger = self.journal.ledger();
         let open = ledger.open.values_mut().filter_map(|it| it.terms.as_mut());
-        for terms in open.filter(|it| it.client == client) {
+        for terms in open.filter(|it| it.client.name == client) {
             terms.extended = (terms.extended + delay).min(MAX_TIMEOUT);
         }
     }
@@ -291,7 +291,7 @@ impl Transactions {
         let overdue = |producer| {
             let ledger = self.journal.ledger();
             let terms = ledger.open.get(&producer)?.terms.as_ref()?;
-            (terms.deadline + terms.extended < Instant::now()).then(|| terms.client.clone())
+            (terms.deadline + terms.extended < Instant::now()).then(|| terms.client.name.clone())
         };
         for producer in open.into_iter().filter(|it| overdue(*it).is_some()) {
             let _locked = producers.lock(producer).await;
@@ -400,7 +400,7 @@ impl Transactions {
     pub(crate) fn account_malformed(&self, client: &str) {
         let mut ledger = self.journal.ledger();
         for terms in ledger.open.values_mut().filter_map(|it| it.terms.as_mut()) {
-            if terms.client == client && !terms.refused.contains(&MALFORMED) {
+            if terms.client.name == client && !terms.refused.contains(&MALFORMED) {
                 terms.refused.push(MALFORMED);
             }
         }

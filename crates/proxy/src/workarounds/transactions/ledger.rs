@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::allowance::{Allowances, LARGE};
 use crate::workarounds::clock::Millis;
+use crate::workarounds::peer::Client;
 use crate::workarounds::records::Record;
 
 /// The format of the journal. A reader of this version ignores unknown fields, but takes an unknown event
@@ -54,7 +55,7 @@ pub(super) enum Step {
 /// What a transaction does not need after a restart, because that aborts it.
 pub(super) struct Terms {
     pub(super) name: String,
-    pub(super) client: String,
+    pub(super) client: Client,
     pub(super) deadline: Instant,
     /// The time that does not count against the deadline.
     pub(super) extended: std::time::Duration,
@@ -224,7 +225,8 @@ impl Ledger {
             && self.is_large()
         {
             let ranges = open.ranges() + usize::from(open.sent.is_some());
-            self.allowances.charge(client, ranges, Instant::now());
+            self.allowances
+                .charge(client.tenant, ranges, Instant::now());
         }
         for (topic, partitions) in open.stored {
             let aborted = self.aborted.entry(topic).or_default();

@@ -138,10 +138,15 @@ impl Pod {
         let content = policy.to_string();
         self.write("access.json", &content);
         let hash = access::hash(content.as_bytes());
-        let expected =
-            json!({"policy": hash, "mode": policy["mode"], "error": null, "quotas": true});
+        let expected = [
+            json!(hash),
+            policy["mode"].clone(),
+            Value::Null,
+            json!(true),
+        ];
         eventually("the policy", async || {
-            self.status().await["access"] == expected
+            let mut status = self.status().await;
+            ["policy", "mode", "error", "quotas"].map(|it| status["access"][it].take()) == expected
         })
         .await;
     }

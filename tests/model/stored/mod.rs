@@ -6,6 +6,7 @@
 pub mod fixture;
 mod new_defaults;
 mod placeholders;
+mod reports;
 pub mod upgrade;
 
 use std::time::Duration;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
+use rivven_contract::lag::Logs;
 use rivven_fsm::cluster::canary;
-use rivven_fsm::lag::Logs;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
+use rivven_contract::pattern::matches;
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::cluster::Capabilities;
-use rivven_fsm::pattern::matches;
-use rivven_fsm::versions::NEWEST;
 
 use super::cluster::RivvenClusterSpec;
 use super::quota::NamespaceQuota;

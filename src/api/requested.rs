@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
 use kube::ResourceExt;
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::cluster;
 use rivven_fsm::topic::Inherited;
-use rivven_fsm::versions::NEWEST;
 use rivven_fsm::window::Window;
 use rivven_fsm::{schedule, topic};
 use serde_json::Value;

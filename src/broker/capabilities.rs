@@ -3,8 +3,8 @@
 //! `STANDALONE` was observed on the released 0.0.22 (and read in its source); `CLUSTERED` follows
 //! Rivven's documentation. [`ANNOTATION`] describes a custom build.
 
+use rivven_contract::versions::{TESTED, is_tested};
 use rivven_fsm::cluster::Capabilities;
-use rivven_fsm::versions::{TESTED, is_tested};
 use semver::Version;
 
 /// The `RivvenCluster` annotation that overrides capabilities, e.g. `clustering=true,tls=false`.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kube::ResourceExt;
-use rivven_fsm::pattern::{matches, overlap};
+use rivven_contract::pattern::{matches, overlap};
 use rivven_fsm::restore::Sinks;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::facts::{ArchiveJob, MissingPod, Prerequisite};
-use rivven_fsm::versions::NEWEST;
 
 use super::access::logins::{self, Client};
 use super::brokers::newest_broker;

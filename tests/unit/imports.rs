@@ -44,10 +44,8 @@ const BROKER: Layers = &[
 ];
 
 const FSM: Layers = &[
-    &["shell", "text"],
-    &[
-        "lag", "pattern", "phase", "recovery", "schedule", "versions",
-    ],
+    &["text"],
+    &["phase", "recovery", "schedule"],
     &["status", "window"],
     &["reconcile"],
     &["access", "certificate"],

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rivven_fsm::versions::TESTED;
+use rivven_contract::versions::TESTED;
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(folder).unwrap();
@@ -37,7 +37,7 @@ fn only_the_list_of_tested_versions_spells_out_a_version_of_the_broker() {
         .collect();
     assert_eq!(
         found,
-        [root.join("fsm/src/versions.rs")],
+        [root.join("crates/contract/src/versions.rs")],
         "use the cluster's version, or `versions::NEWEST`"
     );
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rivven_fsm::backup::{LossTimes, Owner};
+use rivven_contract::backup::{LossTimes, Owner, exit};
 use serde::Serialize;
 
 /// The termination message of a container takes 4 KiB, and a result may hold two such lines.
@@ -83,15 +83,16 @@ pub(crate) fn result(error: &anyhow::Error) -> String {
 
 pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
     let refusal = error.downcast_ref::<NotOwner>();
-    match error.downcast_ref() {
-        Some(Blocked::OtherCluster(_)) => 3,
-        Some(Blocked::UnconfirmedLoss(_)) => 4,
-        Some(Blocked::NoSuchPoint(_)) => 5,
-        Some(Blocked::UnconfirmedDamage(_)) => 6,
-        Some(Blocked::VolumeFull(_)) => 7,
-        None if refusal.is_some_and(|it| it.owner.cluster.is_some()) => 3,
+    let code = match error.downcast_ref() {
+        Some(Blocked::OtherCluster(_)) => exit::FOREIGN_ARCHIVE,
+        Some(Blocked::UnconfirmedLoss(_)) => exit::UNCONFIRMED_LOSS,
+        Some(Blocked::NoSuchPoint(_)) => exit::NO_SUCH_POINT,
+        Some(Blocked::UnconfirmedDamage(_)) => exit::UNCONFIRMED_DAMAGE,
+        Some(Blocked::VolumeFull(_)) => exit::VOLUME_FULL,
+        None if refusal.is_some_and(|it| it.owner.cluster.is_some()) => exit::FOREIGN_ARCHIVE,
         None => 1,
-    }
+    };
+    code.try_into().unwrap_or(1)
 }
 
 /// The root cause comes first, because a status shows only the beginning of a long message.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
-use rivven_fsm::cluster::canary;
-use rivven_fsm::pattern::matches;
+use rivven_contract::canary;
+use rivven_contract::pattern::matches;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

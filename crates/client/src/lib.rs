@@ -62,7 +62,6 @@
 
 pub mod access;
 mod connection;
-pub mod disk;
 mod error;
 mod login;
 pub mod net;
@@ -72,7 +71,6 @@ mod reader;
 pub mod redact;
 mod requests;
 pub mod scram;
-pub mod secret_words;
 pub mod tls;
 pub mod topic;
 pub mod wire;

@@ -1,8 +1,7 @@
 //! Redacts secrets, plain or encoded, from untrusted text.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-
-use crate::secret_words::{self, Certainty};
+use rivven_contract::secret_words::{self, Certainty};
 
 /// What replaces a secret.
 pub const REDACTED: &str = "[redacted]";

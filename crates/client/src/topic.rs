@@ -36,7 +36,7 @@ pub fn is_name_character(character: char) -> bool {
 
 /// Checks that the broker accepts the topic name and that it is not reserved.
 pub fn check_name(topic: &str) -> Result<(), String> {
-    if rivven_fsm::cluster::canary::is_reserved(topic) {
+    if rivven_contract::canary::is_reserved(topic) {
         return Err(format!(
             "{topic:?} is reserved for the operator; choose another name"
         ));

@@ -12,7 +12,7 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use kube::{Resource, ResourceExt};
-use rivven_fsm::shell;
+use rivven_contract::shell;
 use rivven_operator::api::{Phase, RivvenBackup, RivvenRestore};
 use rivven_operator::names;
 use serde_json::{Value, json};

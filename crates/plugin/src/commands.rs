@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::sync::OnceLock;
 
-use rivven_fsm::shell;
+use rivven_contract::shell;
 
 use crate::server::Target;
 

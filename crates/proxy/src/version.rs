@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use http_body_util::BodyExt;
-use rivven_fsm::versions::is_tested;
+use rivven_contract::versions::is_tested;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rivven_broker_client::disk::PREALLOCATED;
+use rivven_contract::disk::PREALLOCATED;
 
 const LOG: &str = "wal";
 const TRIMMED: &str = "trimmed";

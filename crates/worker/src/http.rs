@@ -7,11 +7,11 @@ use anyhow::{Context, Result, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::header::{DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
+use rivven_contract::trim::trim;
 use serde::Deserialize;
 
 use crate::retry::RetryAfter;
 use crate::tls::{Mode, Tls};
-use crate::trim::trim;
 
 pub(crate) type Headers = BTreeMap<String, String>;
 

@@ -20,7 +20,6 @@ mod sink;
 mod source;
 mod status;
 mod tls;
-mod trim;
 mod validation;
 mod variables;
 mod verify;

@@ -3,10 +3,9 @@
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rivven_broker_client::redact::without_values;
-use rivven_broker_client::secret_words::{self, Certainty};
+use rivven_contract::secret_words::{self, Certainty};
+use rivven_contract::trim::trim;
 use serde_json::Value;
-
-use crate::trim::trim;
 
 /// Shorter secrets are not replaced. They also occur within ordinary words, where the gaps would let a reader
 /// guess them.

@@ -1,7 +1,7 @@
 //! What can be wrong with a backup whose last run has succeeded.
 
 use super::follower::Follower;
-use super::losses::protected_points;
+use super::losses::{missed_records, protected_points, taken_archive};
 use super::observation::Observation;
 use crate::status::{Finding, Reason};
 
@@ -19,7 +19,12 @@ pub(super) fn archive_findings(observed: &Observation, reason: Reason) -> Vec<Fi
     // The protected points say more about the same loss than `RecordsMissing` does.
     let degrades = is_healthy || reason == Reason::RecordsMissing && !losses.is_empty();
     losses.extend(observed.follower.as_ref().and_then(Follower::divergence));
-    losses.extend(archive.missed.as_ref().and_then(|it| it.finding(key)));
+    losses.extend(
+        archive
+            .missed
+            .as_ref()
+            .and_then(|it| missed_records(it, key)),
+    );
 
     let mut findings = Vec::new();
     findings.extend(Finding::warning(Reason::PruningFailed, &archive.not_pruned));
@@ -48,7 +53,7 @@ pub(super) fn archive_findings(observed: &Observation, reason: Reason) -> Vec<Fi
 pub(super) fn explain_refusal(observed: &Observation, finding: Finding) -> Finding {
     match &observed.archive.taken_by {
         Some(owner) if finding.reason() == Reason::ArchiveOwnedByAnotherCluster => {
-            owner.has_taken(observed.meta.key())
+            taken_archive(owner, observed.meta.key())
         }
         _ => finding,
     }

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use rivven_contract::backup::{LossTimes, Missed, Owner};
 
-use super::losses::LossTimes;
-use super::missed::Missed;
-use super::owner::Owner;
 use crate::facts::{Pod, pod_fault};
 use crate::status::{Finding, Reason};
 

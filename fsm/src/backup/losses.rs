@@ -1,15 +1,11 @@
-//! Restore points that `rivven-backup` protects, because the broker has lost their records.
+//! Reports what the broker or the archive has lost.
 
-use std::collections::BTreeMap;
-
-use chrono::{DateTime, Utc};
+use rivven_contract::backup::{LossTimes, Missed, Owner};
+use rivven_contract::shell;
 
 use crate::phase::Kind;
 use crate::recovery::time;
 use crate::status::{Confirmation, Finding, Reason};
-
-/// For each protected restore point, the time up to which a restore has all that was saved before the loss.
-pub type LossTimes = BTreeMap<String, DateTime<Utc>>;
 
 /// Reports the `protected` restore points of a `backup`. Only a backup with a journal has `times`.
 pub(super) fn protected_points(
@@ -39,4 +35,28 @@ pub(super) fn protected_points(
         ))
         .confirmed_by(confirmation);
     Some(finding)
+}
+
+pub(super) fn missed_records(missed: &Missed, backup: (&str, &str)) -> Option<Finding> {
+    let confirmation = Confirmation::set(Confirmation::GAPS, &missed.id);
+    let command = confirmation.command(Kind::Backup, backup);
+    let seen = format!("the archive lacks {}", missed.describe_with_cause());
+    let finding = Finding::warning(Reason::RecordsNotSaved, [seen])?
+        .with_action(format!("to confirm the loss, run `{command}`"))
+        .confirmed_by(confirmation);
+    Some(finding)
+}
+
+/// Reports that the `owner` has taken the archive of a backup whose cluster still has its records.
+pub(super) fn taken_archive(owner: &Owner, (namespace, backup): (&str, &str)) -> Finding {
+    let (uid, cluster) = (
+        shell::word(&owner.uid),
+        owner.cluster.as_deref().unwrap_or_default(),
+    );
+    let seen = format!(
+        "nothing is saved, because another cluster, {cluster}, has taken the archive over; this backup's own cluster has all its records"
+    );
+    Finding::new(Reason::ArchiveTakenOver, seen).with_action(format!(
+            "unless that was intended, stop the other cluster's backup, and take the archive back: kubectl annotate rivvenbackup {backup} -n {namespace} --overwrite rivven.io/take-over-archive={uid}"
+        ))
 }

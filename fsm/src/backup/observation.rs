@@ -1,14 +1,11 @@
 //! What was observed of a backup, as plain values.
 
 use chrono::{DateTime, Utc};
+use rivven_contract::backup::{LossTimes, Missed, Owner, ReadBack};
 use serde::{Deserialize, Serialize};
 
 use super::follower::Follower;
-use super::losses::LossTimes;
-use super::missed::Missed;
 use super::overdue::Deadline;
-use super::owner::Owner;
-use super::read_back::ReadBack;
 use crate::facts::{ArchiveJob, Cluster, Pod, Prerequisite, Presence};
 use crate::reconcile::Meta;
 

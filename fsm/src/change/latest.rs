@@ -1,9 +1,10 @@
 //! Chooses the version that `latest` runs on a single published broker: the newest tested one. The accepted spec
 //! records it, and like a pod generation it changes only when the pod is replaced anyway.
 
+use rivven_contract::versions::{NEWEST, is_tested};
+
 use super::generation::{Feature, Generation};
 use crate::facts::version::version_key;
-use crate::versions::{NEWEST, is_tested};
 
 pub const LATEST: &str = "latest";
 

@@ -1,12 +1,13 @@
 //! Checks whether a new spec can be applied. Each reason for a refusal has its own guard.
 
+use rivven_contract::versions::{NEWEST, is_tested};
+
 use super::observation::{Capabilities, Move, Partition, Partitions, RequestedSpec, named};
 use crate::facts::version::{skips_release, version_key};
 use crate::facts::{Admission, Broker, Membership, Prerequisite, quantity};
 use crate::reconcile::{Group, Guard, refusals};
 use crate::status::Reason;
 use crate::text::list;
-use crate::versions::{NEWEST, is_tested};
 
 /// A new spec, and the cluster state that it is validated against.
 #[derive(Clone, Debug, PartialEq, Eq)]

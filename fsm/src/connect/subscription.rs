@@ -1,7 +1,8 @@
 //! Which topics a sink reads, where it continues, and whether another sink shares its offsets.
 
+use rivven_contract::pattern::matches;
+
 use crate::facts::is_checkpoint;
-use crate::pattern::matches;
 use crate::status::{Cause, Finding, Reason};
 
 /// How many bytes of topic patterns are matched for one RivvenConnect, which may have 10,000 long patterns.

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivven_contract::pattern::matches;
+
 use crate::facts::RejectedRequest;
 use crate::facts::is_checkpoint;
-use crate::pattern::matches;
 use crate::status::{Cause, Reason};
 use crate::text::count;
 

@@ -1,21 +1,11 @@
 //! Diagnoses a Job from its pods. Each pod is one attempt.
 
 use chrono::{DateTime, Utc};
+use rivven_contract::backup::exit::{FOREIGN_ARCHIVE, VOLUME_FULL};
 
 use super::pod::{Container, Pod};
 use super::pod_fault::pod_fault;
 use crate::status::{Cause, Reason};
-
-/// The exit code of `rivven-backup` when the archive belongs to another cluster.
-pub(crate) const FOREIGN_ARCHIVE: i32 = 3;
-/// Its exit code when a person must choose the state to restore.
-pub(crate) const UNCONFIRMED_LOSS: i32 = 4;
-/// Its exit code when the archive lacks the chosen state.
-pub(crate) const NO_SUCH_POINT: i32 = 5;
-/// Its exit code when a restore needs files that are damaged.
-pub(crate) const UNCONFIRMED_DAMAGE: i32 = 6;
-/// Its exit code when the volume is too small.
-pub(crate) const VOLUME_FULL: i32 = 7;
 
 /// Whether another attempt may succeed although nobody acts, as when the archive can be reached again.
 pub fn may_pass(failed: &Pod) -> bool {

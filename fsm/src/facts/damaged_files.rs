@@ -1,6 +1,7 @@
 //! Offers the confirmation with which a failed restore or rebuild passes the damaged files of its archive.
 
-use super::attempts::UNCONFIRMED_DAMAGE;
+use rivven_contract::backup::exit::UNCONFIRMED_DAMAGE;
+
 use super::pod::Pod;
 use crate::status::{Confirmation, Finding, Reason};
 

@@ -1,9 +1,8 @@
 //! What a person has asked for, and what the command records of it.
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use rivven_contract::shell;
 use serde::{Deserialize, Serialize};
-
-use crate::shell;
 
 /// The flags of the command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use rivven_contract::pattern::matches;
+
 use super::aged::Millis;
 use crate::facts::is_checkpoint;
-use crate::pattern::matches;
 use crate::status::{Cause, Finding, Reason};
 
 /// A healthy backup saves a record within this time, so a shorter wait is not reported.

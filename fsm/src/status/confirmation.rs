@@ -1,10 +1,10 @@
 //! How a person confirms a finding, such as a loss, so that it is no longer reported.
 
 use chrono::{DateTime, Utc};
+use rivven_contract::shell;
 use sha2::{Digest, Sha256};
 
 use crate::phase::Kind;
-use crate::shell;
 
 /// The id of a finding, and the annotation that must name it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

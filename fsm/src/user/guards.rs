@@ -1,10 +1,11 @@
 //! The guards on a user's Secret and on its deletion.
 
+use rivven_contract::versions::NEWEST;
+
 use super::observation::{Connection, Observation};
 use crate::facts::{Cluster, Presence};
 use crate::reconcile::Group;
 use crate::status::{Cause, Reason};
-use crate::versions::NEWEST;
 
 /// Returns what keeps the operator from writing the user's Secret. A broker that is down does not, so
 /// that it starts with the current passwords.

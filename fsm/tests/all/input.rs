@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use proptest::prelude::*;
-use rivven_fsm::pattern::{matches, overlap};
+use rivven_contract::pattern::{matches, overlap};
 use rivven_fsm::schedule;
 
 use crate::runner;

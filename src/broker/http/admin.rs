@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use rivven_broker_client::access::Direction;
-use rivven_broker_client::disk;
+use rivven_contract::disk;
 use rivven_fsm::cluster::AbortedRanges;
 use rivven_fsm::retention::Millis;
 use rivven_protocol::MAX_NAME_LEN;

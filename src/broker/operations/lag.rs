@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use rivven_fsm::lag::{self, Commits, Logs};
+use rivven_contract::lag::{self, Commits, Logs};
 use rivven_protocol::MAX_NAME_LEN;
 
 use super::offsets::{Offsets, Partitions};

@@ -1,7 +1,7 @@
 //! Observes the disk of a single broker through its proxy.
 
 use kube::ResourceExt;
-use rivven_broker_client::disk::{Cause, Compaction, Contents, Limited, TopicSize};
+use rivven_contract::disk::{Cause, Compaction, Contents, Limited, TopicSize};
 use rivven_fsm::cluster::{self as fsm, GuardedDisk};
 use rivven_fsm::facts::{self, Figures, Usage};
 

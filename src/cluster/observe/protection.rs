@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use rivven_contract::versions::{NEWEST, is_tested};
 use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{OpenFiles, VolumeCheck};
 use rivven_fsm::facts::{Broker, pod_fault};
 use rivven_fsm::status::Reason;
-use rivven_fsm::versions::{NEWEST, is_tested};
 use serde_json::Value;
 
 use super::basis::Basis;

@@ -3,11 +3,11 @@
 use chrono::{DateTime, TimeDelta, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::{Mode, Rebuild, Stage};
 use rivven_fsm::facts::{Broker, Pod};
 use rivven_fsm::status::{ConditionType, Reason};
-use rivven_fsm::versions::NEWEST;
 
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};

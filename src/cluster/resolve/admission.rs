@@ -1,10 +1,10 @@
 //! Builds the input of the guards on a spec.
 
 use kube::ResourceExt;
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::change::latest::LATEST;
 use rivven_fsm::change::{Need, Proposal, Revision as _};
 use rivven_fsm::facts::version::version_key;
-use rivven_fsm::versions::NEWEST;
 use rivven_fsm::{cluster as fsm, facts};
 
 use crate::annotations::{self, Annotations};

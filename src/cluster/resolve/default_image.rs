@@ -1,8 +1,8 @@
 //! Replaces the default image, which Rivven documents but does not publish, with the published one.
 
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::change::latest::LATEST;
 use rivven_fsm::change::request::{DEFAULT_IMAGE, PUBLISHED_IMAGE, replaces_default_image};
-use rivven_fsm::versions::NEWEST;
 
 use crate::api::{Allowed, RivvenClusterSpec};
 use crate::broker::capabilities;

@@ -1,9 +1,9 @@
 //! Replaces `version: latest` of a single published broker with the version that [`latest`] chooses.
 
+use rivven_contract::versions::{NEWEST, TESTED};
 use rivven_fsm::change::latest::{self, LATEST, Running};
 use rivven_fsm::change::request::PUBLISHED_IMAGE;
 use rivven_fsm::change::{Choice, Generation, Revision as _, Workload};
-use rivven_fsm::versions::{NEWEST, TESTED};
 
 use super::workload::BrokerPods;
 use crate::api::common::reference;

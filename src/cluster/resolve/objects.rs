@@ -7,12 +7,12 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
+use rivven_contract::versions::is_tested;
 use rivven_fsm::change::{Choice, Revision as _, Workload};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
 use rivven_fsm::facts;
 use rivven_fsm::status::Reason;
-use rivven_fsm::versions::is_tested;
 use serde_json::{Value, json};
 
 use super::access::{self, Access};

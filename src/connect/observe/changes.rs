@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kube::ResourceExt;
-use rivven_broker_client::secret_words::is_credential;
+use rivven_contract::secret_words::is_credential;
 use rivven_fsm::connect::Connector;
 use rivven_fsm::connect::choice::{Change, ConnectorFacts, Inputs};
 use rivven_fsm::facts::Cluster;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use tokio::task::yield_now;
 
 use crate::api::RivvenConnect;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
+use rivven_contract::trim::trim;
 use rivven_fsm::connect::{self as fsm, Object};
 use rivven_fsm::facts::Presence;
 use serde_json::{Value, json};
@@ -14,7 +15,6 @@ use super::matching::MAX_CONFIG_MAP_BYTES;
 use super::unreadable;
 use super::view::{Objects, WorkerSecret};
 use crate::api::RivvenConnect;
-use crate::connect::render::text::trimmed;
 use crate::connect::render::translate::SecretData;
 use crate::connect::render::{self, File};
 use crate::k8s::error::ObserveError;
@@ -362,7 +362,7 @@ pub(super) fn secret_values<'a>(
     };
     let data = secrets.flat_map(|data| data.iter());
     let mut values: Vec<String> = data
-        .filter_map(|(key, value)| Some((key, trimmed(std::str::from_utf8(value).ok()?))))
+        .filter_map(|(key, value)| Some((key, trim(std::str::from_utf8(value).ok()?))))
         .filter(|(key, value)| !is_public(key, value))
         .map(|(_, value)| value.to_owned())
         .filter(|value| value.chars().count() >= 4)

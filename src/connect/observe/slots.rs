@@ -1,6 +1,7 @@
 //! Identifies the PostgreSQL replication slots of sources, and compares them with those of other connects.
 
 use kube::ResourceExt;
+use rivven_contract::trim::trim;
 use rivven_fsm::connect::{AbandonedSlots, Contender, Role, Slot, yields_to};
 use rivven_fsm::status::{Cause, Reason};
 use serde_json::Value;
@@ -11,7 +12,6 @@ use super::workers::running;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SnapshotMode, SourceConnector};
-use crate::connect::render::text::trimmed;
 use crate::connect::render::translate::SecretData;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -222,9 +222,9 @@ fn slot_of(
     let setting = |key: &str| {
         let text = |it: &Value| it.as_str().map_or_else(|| it.to_string(), str::to_owned);
         let value = in_secret(key).or_else(|| source.config.get(key).map(text))?;
-        Some(trimmed(&value).to_owned())
+        Some(trim(&value).to_owned())
     };
-    let name = setting("slot_name").or_else(|| Some(trimmed(cdc?.slot_name.as_ref()?).to_owned()));
+    let name = setting("slot_name").or_else(|| Some(trim(cdc?.slot_name.as_ref()?).to_owned()));
     let name = name.unwrap_or_else(|| DEFAULT_SLOT.to_owned());
     let [host, port, database] = ["host", "port", "database"].map(setting);
     let database = address(

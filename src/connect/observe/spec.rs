@@ -7,6 +7,7 @@ use std::mem::take;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
+use rivven_contract::versions::NEWEST;
 use rivven_fsm::Phase;
 use rivven_fsm::certificate::Validity;
 use rivven_fsm::connect::choice::{Inputs, Refusals, Selection, Spec, Transport, Verdict};
@@ -14,7 +15,6 @@ use rivven_fsm::connect::{
     self as fsm, AbandonedSlots, Connector, Object, SpecObservation, Topics, Unvalidated,
 };
 use rivven_fsm::facts::Cluster;
-use rivven_fsm::versions::NEWEST;
 use serde_json::Value;
 use tokio::task::yield_now;
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 
 use super::admission::Checked;
 use super::view::{sink_id, source_id};

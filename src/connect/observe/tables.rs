@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use rivven_contract::shell;
 use rivven_fsm::connect::{Connector, Role, StaleTables};
-use rivven_fsm::shell;
 
 use super::view::{Reports, enabled_connectors};
 use crate::api::RivvenConnect;

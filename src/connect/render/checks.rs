@@ -1,6 +1,6 @@
 //! Refuses the settings that a connector lacks, or that its worker cannot run.
 
-use rivven_broker_client::secret_words::is_credential;
+use rivven_contract::secret_words::is_credential;
 use rivven_fsm::status::{Cause, Reason};
 use serde_json::Value;
 

@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::core::v1::{Container, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_contract::shell;
 use rivven_fsm::connect::is_job;
-use rivven_fsm::shell;
 
 use super::input::{CONFIG_DIR, File, Input, TLS_DIR, ports};
 use super::tls::WorkerTls;

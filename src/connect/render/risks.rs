@@ -1,6 +1,6 @@
 //! Finds risks in a spec that cause a warning but do not stop a connector.
 
-use rivven_broker_client::secret_words::is_credential;
+use rivven_contract::secret_words::is_credential;
 use serde_json::Value;
 
 use super::connector_type::ConnectorType;

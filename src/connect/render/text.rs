@@ -134,12 +134,6 @@ pub(crate) fn unescaped(text: &[u8]) -> Option<String> {
     Some(out)
 }
 
-/// Returns a name, URL or token as `rivven-worker` reads it: without the white space and the byte-order mark that a
-/// Secret gets from a file.
-pub(crate) fn trimmed(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
-}
-
 /// Estimates the length of a value after [`escaped`].
 pub(crate) fn escaped_len(value: &[u8]) -> usize {
     let is_plain = |byte: &&u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'$' | b'"' | b'\\');

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
+use rivven_contract::trim::trim;
 use rivven_fsm::connect::{Connector, Role};
 use rivven_fsm::status::Cause;
 use serde_json::{Map, Value, json};
@@ -11,7 +12,7 @@ use super::checks::{self, refusal};
 use super::connector_type::ConnectorType;
 pub use super::image::RELEASED_IMAGE;
 use super::image::{USE_SHIPPED, is_shipped};
-use super::text::{Node, escaped, trimmed};
+use super::text::{Node, escaped};
 use super::{tables, webhook};
 use crate::api::connectors::{SinkConnector, SnapshotMode, SourceConnector, StartOffset};
 use crate::broker::topic_config;
@@ -405,7 +406,7 @@ fn config<'a>(
         let path = path(key);
         let bare = path.last().is_some_and(|last| NUMERIC_KEYS.contains(last));
         if bare && value.parse::<u32>().is_err() {
-            let hint = if trimmed(value) == value {
+            let hint = if trim(value) == value {
                 ""
             } else {
                 "; remove the line break, white space or byte-order mark around it"

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use rivven_broker_client::access::{Right, User};
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 
 use super::tenants;
 use crate::api::RivvenCluster;

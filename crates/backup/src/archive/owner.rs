@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use rivven_fsm::backup;
+use rivven_contract::backup;
 
 use super::files::Archive;
 use super::generations::{Generations, Owner};

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use chrono::{DateTime, Utc};
 use rivven_broker_client::Denied;
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
 
 use super::client::{Broker, Refused};
 use super::live::Live;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
 use rivven_protocol::Request;
 
 use super::client::{Broker, Refused};

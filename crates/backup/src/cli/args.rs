@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chrono::{DateTime, Utc};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use rivven_fsm::versions::TESTED;
+use rivven_contract::versions::TESTED;
 
 use crate::archive::owner::Identity;
 use crate::broker::access::{Access, LoginArgs};

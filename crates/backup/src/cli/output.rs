@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use rivven_fsm::shell;
+use rivven_contract::shell;
 use serde::Serialize;
 use serde_json::Value;
 

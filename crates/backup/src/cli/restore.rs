@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
-use rivven_fsm::facts::is_checkpoint;
+use rivven_contract::checkpoint::is_checkpoint;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

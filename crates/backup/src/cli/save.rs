@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
 use futures::FutureExt;
-use rivven_fsm::backup::ReadBack;
+use rivven_contract::backup::ReadBack;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;

@@ -1,6 +1,6 @@
 //! The topics that a backup saves: those that its user chose, and the checkpoints of sources.
 
-use rivven_fsm::facts::is_checkpoint;
+use rivven_contract::checkpoint::is_checkpoint;
 use serde::{Deserialize, Serialize};
 
 use super::topics::Choice;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use rivven_broker_client::topic::check_name;
-use rivven_fsm::cluster::canary;
-use rivven_fsm::pattern::matches;
+use rivven_contract::canary;
+use rivven_contract::pattern::matches;
 use serde::{Deserialize, Serialize};
 
 use super::point::{Groups, Point, Topic};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::{Result, bail, ensure};
-use rivven_fsm::backup::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS};
+use rivven_contract::backup::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS};
 
 use crate::archive::Archive;
 use crate::archive::missed::Summary;

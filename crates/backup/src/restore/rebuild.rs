@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use chrono::{DateTime, Duration, Utc};
 use futures::{StreamExt, TryStreamExt};
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@
 
 use anyhow::Result;
 use rivven_broker_client::Denied;
-use rivven_fsm::backup::Owner;
-use rivven_fsm::cluster::canary;
+use rivven_contract::backup::Owner;
+use rivven_contract::canary;
 
 use crate::archive::Archive;
 use crate::archive::generations::{Generations, Mark, with_generation};

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use chrono::DateTime;
 use futures::StreamExt;
-use rivven_fsm::backup::ReadBack;
+use rivven_contract::backup::ReadBack;
 
 use super::create::{self, Options, Outcome};
 use super::partition::is_refusal;

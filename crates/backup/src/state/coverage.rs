@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use anyhow::Result;
 use chrono::{DateTime, Utc};
-use rivven_fsm::facts::is_checkpoint;
+use rivven_contract::checkpoint::is_checkpoint;
 
 use super::history::History;
 use crate::archive::journal::{Chunk, Entry, Step};

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use chrono::{DateTime, SubsecRound, Utc};
 use futures::TryStreamExt;
-use rivven_fsm::cluster::canary;
-use rivven_fsm::facts::is_checkpoint;
+use rivven_contract::canary;
+use rivven_contract::checkpoint::is_checkpoint;
 
 use super::replay::State;
 use crate::archive::manifest::Manifest;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Duration, Utc};
-use rivven_fsm::facts::is_checkpoint;
+use rivven_contract::checkpoint::is_checkpoint;
 
 use super::coverage::{Coverage, holes_in_chunk};
 use super::deletions::Deletions;

@@ -144,7 +144,7 @@ async fn nothing_is_written_while_nobody_publishes() {
     let (site, mut broker, follower) = followed_shop().await;
     publish(&broker, "orders", 1).await;
     let (before, files) = (follower.caught_up().await, site.files(""));
-    publish(&broker, &rivven_fsm::cluster::canary::topic("uid-1"), 1).await;
+    publish(&broker, &rivven_contract::canary::topic("uid-1"), 1).await;
     broker.commit("orders", 1).await;
     broker.crash().await;
     follower.caught_up().await;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
 use serde_json::json;
 
 use crate::broker::Released;

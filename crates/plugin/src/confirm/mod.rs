@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::Args;
 use kube::api::ListParams;
 use kube::core::{DynamicObject, Resource};
+use rivven_contract::shell;
 use rivven_fsm::Kind;
-use rivven_fsm::shell;
 use rivven_operator::api::resource;
 use serde_json::{Value, json};
 

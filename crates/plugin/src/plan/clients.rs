@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use kube::api::ListParams;
-use rivven_fsm::versions::NEWEST;
+use rivven_contract::versions::NEWEST;
 use rivven_operator::api::security::{AuthMechanism, AuthMode, AuthSpec};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenConnect};
 use rivven_operator::connect::render::is_shipped;

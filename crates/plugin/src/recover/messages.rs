@@ -1,7 +1,7 @@
 //! Describes the plan of a recovery, its steps, and what keeps it from going on.
 
+use rivven_contract::shell;
 use rivven_fsm::recovery::{Object, Obstacle, Presence, Record, Request, Source, Step, rank, time};
-use rivven_fsm::shell;
 use rivven_operator::names;
 use serde_json::{Value, json};
 

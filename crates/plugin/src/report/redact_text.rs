@@ -2,7 +2,7 @@
 //! or by their shape.
 
 use rivven_broker_client::redact::{REDACTED, without_assigned_secrets, without_values};
-use rivven_broker_client::secret_words::{self, Certainty};
+use rivven_contract::secret_words::{self, Certainty};
 use serde_json::Value;
 
 /// The placeholder for a redacted value.

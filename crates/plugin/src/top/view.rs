@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use rivven_fsm::lag;
+use rivven_contract::lag;
 use rivven_operator::api::{RivvenBackup, RivvenClusterSpec, RivvenConnect};
 use serde_json::Value;
 use tokio::time::timeout;

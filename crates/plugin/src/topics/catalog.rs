@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use anyhow::{Result, anyhow, bail};
 use rivven_broker_client::{Class, Denied, Partition, Refused, UNEXPECTED};
+use rivven_contract::lag::{Commits, Logs};
 use rivven_fsm::cluster::canary;
-use rivven_fsm::lag::{Commits, Logs};
 use rivven_protocol::{Request, Response};
 use serde::Deserialize;
 

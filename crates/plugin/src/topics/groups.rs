@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use rivven_fsm::lag::{self, Commits, Logs};
+use rivven_contract::lag::{self, Commits, Logs};
 use serde::Serialize;
 
 use super::access::AccessArgs;

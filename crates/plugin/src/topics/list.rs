@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::Args;
 use rivven_broker_client::UNEXPECTED;
-use rivven_fsm::lag;
+use rivven_contract::lag;
 use rivven_fsm::retention::{Kept, NO_LIMIT, Owner, Scope, kept};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenTopic};
 use rivven_operator::broker::capabilities;

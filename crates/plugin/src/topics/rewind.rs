@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use rivven_broker_client::COMMITS_PER_FLUSH;
-use rivven_fsm::lag::Commits;
-use rivven_fsm::shell;
+use rivven_contract::lag::Commits;
+use rivven_contract::shell;
 
 use super::access::AccessArgs;
 use super::catalog::{self, Standing};

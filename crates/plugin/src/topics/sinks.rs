@@ -3,8 +3,8 @@
 use anyhow::{Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
+use rivven_contract::pattern;
 use rivven_fsm::connect::Subscription;
-use rivven_fsm::pattern;
 use rivven_operator::api::RivvenConnect;
 use rivven_operator::names;
 use serde_json::Value;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use parking_lot::Mutex;
 use rivven_broker_client::access::{Guest, Policy, Usage};
-use rivven_broker_client::disk::LARGE_SEGMENT;
+use rivven_contract::disk::LARGE_SEGMENT;
 use rivven_protocol::{Request, Response};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;

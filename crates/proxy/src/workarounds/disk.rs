@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use rivven_broker_client::disk::{Contents, TopicSize};
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
+use rivven_contract::disk::{Contents, TopicSize};
 use rivven_protocol::{Request, Response};
 use serde_json::{Value, json};
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rivven_broker_client::disk::PREALLOCATED;
+use rivven_contract::disk::PREALLOCATED;
 
 /// Tells the trimmer how much space lies behind the ends of files, and returns whether it counts as free.
 ///

@@ -8,8 +8,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rivven_broker_client::disk::{COMPACTING, LARGE_SEGMENT};
 use rivven_broker_client::topic::is_name_character;
+use rivven_contract::disk::{COMPACTING, LARGE_SEGMENT};
 
 use super::closed;
 

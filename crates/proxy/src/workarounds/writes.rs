@@ -5,7 +5,7 @@
 //! refuses these records.
 
 use anyhow::Result;
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
 use rivven_protocol::{MAX_MESSAGE_SIZE, Response};
 use sha2::{Digest, Sha256};
 

@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use rivven_broker_client::disk::LARGE_SEGMENT;
+use rivven_contract::disk::LARGE_SEGMENT;
 
 use super::partition::Partition;
 use super::reader::Reader;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
-use rivven_broker_client::disk::COMPACTING;
+use rivven_contract::disk::COMPACTING;
 use serde::{Deserialize, Serialize};
 
 use super::removed::Removed;

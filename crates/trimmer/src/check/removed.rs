@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rivven_broker_client::disk::COMPACTING;
+use rivven_contract::disk::COMPACTING;
 
 use super::reader::Reader;
 use super::write;

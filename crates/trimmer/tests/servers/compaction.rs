@@ -4,7 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rivven_broker_client::disk::{Cause, Limited};
+use rivven_contract::disk::{Cause, Limited};
 use rivven_protocol::Request;
 use rivven_test_support::disk::Disk;
 use rivven_test_support::process::{address, data_directory};

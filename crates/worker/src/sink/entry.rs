@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Utc};
-use rivven_fsm::cluster::canary;
-use rivven_fsm::pattern::matches;
+use rivven_contract::canary;
+use rivven_contract::pattern::matches;
 use serde::Deserialize;
 use serde_json::Value;
 

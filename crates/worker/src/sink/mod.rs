@@ -28,6 +28,7 @@ mod untrimmed;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use rivven_contract::trim::trim;
 use serde_json::Value;
 
 use self::destination::Destination;
@@ -38,7 +39,6 @@ use self::stores::Provider;
 use self::untrimmed::Untrimmed;
 use crate::config::parse;
 use crate::connector::Connector;
-use crate::trim::trim;
 
 /// The settings that name where a sink stores its data. A sink has at most one of them.
 const PLACES: [&str; 2] = ["prefix", "index"];

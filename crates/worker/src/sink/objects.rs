@@ -11,6 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use rivven_bucket::Fault;
+use rivven_contract::trim;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -21,7 +22,6 @@ use super::stores::{self, Azure, Gcs, Provider, S3};
 use super::tables::{self, MergeSettings, NewObject, Tables, TextType};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
-use crate::trim;
 
 const CONCURRENT_BATCHES: usize = 3;
 const CONCURRENT_UPLOADS_OF_A_BATCH: usize = 4;

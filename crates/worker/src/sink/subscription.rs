@@ -110,7 +110,7 @@ pub(crate) async fn lag(broker: &mut Broker, entry: &Entry) -> Result<u64> {
     for partition in partitions(broker, entry).await? {
         let committed = broker.committed(&entry.consumer_group, &partition).await?;
         let bounds = broker.bounds(&partition).await?;
-        lag += rivven_fsm::lag::of_partition(&bounds, committed);
+        lag += rivven_contract::lag::of_partition(&bounds, committed);
     }
     Ok(lag)
 }

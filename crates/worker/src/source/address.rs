@@ -3,9 +3,8 @@
 use anyhow::{Context, Result, bail, ensure};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use rivven_contract::trim::trim;
 use serde_json::Value;
-
-use crate::trim::trim;
 
 const INVALID: &str = "host is neither a name nor a URL with one server: give host, port, database, user and password as separate settings";
 

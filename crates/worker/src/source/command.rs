@@ -1,6 +1,6 @@
 //! Formats the repair commands that error messages suggest to the user.
 
-use rivven_fsm::shell::{last_argument, word};
+use rivven_contract::shell::{last_argument, word};
 
 use crate::context::Context;
 

@@ -8,10 +8,10 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 
 use anyhow::Result;
+use rivven_contract::trim::trim;
 use serde::Deserialize;
 
 use crate::status::Status;
-use crate::trim::trim;
 
 const REASON: &str = "NameUntrimmed";
 

@@ -21,11 +21,6 @@ mod topic_names;
 // What the worker's queue imports, in `batches`.
 use rivven_broker_client as broker;
 
-// What the worker's redactor imports, in `redaction`.
-#[path = "../../src/trim.rs"]
-#[expect(dead_code, reason = "the worker uses the rest")]
-mod trim;
-
 // The parts of the sinks that parse records, under the paths by which they import each other.
 #[path = "../../src/change_record.rs"]
 mod change_record;

@@ -1,11 +1,12 @@
 //! Advises how to get lost records back. The most complete copy comes first: the volume that had them, then the
 //! archive up to the time of the loss, and a restore point only if no backup has a journal.
 
+use rivven_contract::shell;
+
 use crate::cluster::observation::Observation;
 use crate::cluster::observation::rebuild::Stage;
 use crate::cluster::plan::protection::is_blank;
 use crate::recovery::{Request, time};
-use crate::shell;
 use crate::status::{Finding, Reason};
 
 /// For a broker that has started without its records.

@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
+use rivven_contract::backup::exit::{
+    FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_DAMAGE, UNCONFIRMED_LOSS, VOLUME_FULL,
+};
+
 use super::{copies, losses, room};
 use crate::cluster::observation::rebuild::Stage;
 use crate::cluster::observation::{GuardedDisk, Observation, Restore};
 use crate::cluster::plan::rollout::{io_error, silent};
 use crate::cluster::plan::{PlanContext, lost_node};
 use crate::cluster::retry;
-use crate::facts::attempts::{
-    FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_DAMAGE, UNCONFIRMED_LOSS, VOLUME_FULL,
-};
 use crate::facts::{MissingPod, Pod, quantity};
 use crate::phase::Phase;
 use crate::status::{Finding, Reason};

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
+use rivven_contract::pattern::matches;
 use serde::{Deserialize, Serialize};
 
 use super::inputs::Inputs;
@@ -11,7 +12,6 @@ use super::selection::{Selection, Settings};
 use crate::connect::placement::Runs;
 use crate::connect::subscription::{Committed, Subscription};
 use crate::facts::Cluster;
-use crate::pattern::matches;
 
 /// `None` stands for the creation of the connect, and so is earlier than any other time.
 type Since = Option<DateTime<Utc>>;

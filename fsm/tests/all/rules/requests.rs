@@ -1,5 +1,6 @@
 //! What the operator makes of `version: latest`, of the default image and of a smaller `storage.size`.
 
+use rivven_contract::versions::{NEWEST, is_tested};
 use rivven_fsm::change::Generation;
 use rivven_fsm::change::latest::{LATEST, Running, of_first_spec};
 use rivven_fsm::change::request::{
@@ -7,7 +8,6 @@ use rivven_fsm::change::request::{
 };
 use rivven_fsm::facts::Container;
 use rivven_fsm::facts::version::version_key;
-use rivven_fsm::versions::{NEWEST, is_tested};
 
 use super::for_all;
 use crate::common::edit::pod_mut;

@@ -59,7 +59,7 @@ fn has_condition_with_command(finding: &Finding, status: &Status) -> bool {
         with_reason().any(|it| it.needs_attention() && it.kind != ConditionType::Ready);
     let assignment = finding
         .confirmation()
-        .map(|it| format!("{}={}", it.annotation, rivven_fsm::shell::word(&it.id)));
+        .map(|it| format!("{}={}", it.annotation, rivven_contract::shell::word(&it.id)));
     let names_id = assignment.is_none_or(|text| with_reason().any(|it| it.message.contains(&text)));
     has_own_condition && names_id
 }

@@ -7,7 +7,7 @@ mod installation;
 
 use std::time::Duration;
 
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use rivven_operator::api::quantity::bytes;
 use rivven_test_support::commits::seeds;
 use serde_json::{Value, json};

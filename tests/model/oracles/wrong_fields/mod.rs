@@ -6,7 +6,7 @@ mod mistakes;
 mod states;
 mod visibility;
 
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use serde_json::{Value, json};
 
 use self::installation::{

@@ -98,12 +98,12 @@ impl Summary {
     }
 
     /// The same as the operator reads it, which has the words for it.
-    pub(crate) fn report(&self) -> rivven_fsm::backup::Missed {
-        rivven_fsm::backup::Missed {
+    pub(crate) fn report(&self) -> rivven_contract::backup::Missed {
+        rivven_contract::backup::Missed {
             records: self.records,
             offsets: self.offsets.clone(),
             damaged: self.damaged.clone(),
-            ..rivven_fsm::backup::Missed::default()
+            ..rivven_contract::backup::Missed::default()
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
 use rivven_broker_client::Denied;
-use rivven_fsm::backup::Owner;
+use rivven_contract::backup::Owner;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

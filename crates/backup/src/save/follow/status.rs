@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use chrono::{DateTime, Utc};
-use rivven_fsm::backup::Owner;
+use rivven_contract::backup::Owner;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;

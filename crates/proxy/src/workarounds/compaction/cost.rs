@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use rivven_broker_client::disk::{Cause, Limited};
+use rivven_contract::disk::{Cause, Limited};
 
 use super::sample::Sample;
 use crate::workarounds::volume::Volume;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use parking_lot::Mutex;
-use rivven_broker_client::disk::{Cause, Compaction, Limited};
+use rivven_contract::disk::{Cause, Compaction, Limited};
 use rivven_protocol::Request;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

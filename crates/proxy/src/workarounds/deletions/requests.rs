@@ -15,7 +15,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use rivven_broker_client::{Class, Partition};
-use rivven_fsm::cluster::canary;
+use rivven_contract::canary;
 use rivven_protocol::{Request, Response};
 
 use super::store::{Start, Starts, Store};

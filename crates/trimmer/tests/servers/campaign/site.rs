@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use rivven_broker_client::Refused;
-use rivven_broker_client::disk::Cause;
+use rivven_contract::disk::Cause;
 use rivven_protocol::Response;
 use rivven_test_support::disk::Disk;
 use rivven_test_support::process::{Process, data_directory, output};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rivven_broker_client::disk::{Compaction, Contents};
+use rivven_contract::disk::{Compaction, Contents};
 use rivven_test_support::process::{Process, Signal, address, output};
 use rivven_test_support::proxy::Proxy;
 use rivven_test_support::servers::{Addresses, configure_broker, released_broker};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
+use rivven_contract::trim::trim;
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 use serde_json::Value;
@@ -47,7 +48,6 @@ use crate::context::Context;
 use crate::http::{self, Auth, Headers};
 use crate::status::StaleTable;
 use crate::tls::Tls;
-use crate::trim::trim;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 
 use crate::broker::Broker;
 use crate::source::selection::SinkGroups;

@@ -4,12 +4,12 @@ use std::ops::Range;
 
 use anyhow::Result;
 use bytes::Bytes;
+use rivven_contract::trim::trim;
 use rivven_protocol::{BatchRecord, MessageData};
 
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
 use crate::context::Context;
 use crate::source::read_backwards;
-use crate::trim::trim;
 
 pub(super) struct Topic {
     broker: Broker,

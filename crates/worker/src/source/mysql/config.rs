@@ -1,6 +1,7 @@
 //! The settings of `mysql-cdc`.
 
 use anyhow::Result;
+use rivven_contract::trim;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -10,7 +11,6 @@ use crate::source::existing_name::ExistingName;
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot, parse_rules};
 use crate::tls::Tls;
-use crate::trim;
 
 const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 

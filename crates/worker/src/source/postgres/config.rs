@@ -1,5 +1,6 @@
 //! The settings of `postgres-cdc`.
 
+use rivven_contract::trim;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -8,7 +9,6 @@ use crate::source::existing_name::ExistingName;
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot};
 use crate::tls::Tls;
-use crate::trim;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

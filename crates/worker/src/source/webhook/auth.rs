@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use hmac::Mac;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName};
+use rivven_contract::trim::trim;
 
 use super::config::{Config, header_name};
 use super::outcome::Outcome;
 use super::signature::{Claim, Key, Verifier};
-use crate::trim::trim;
 
 pub(super) struct Auth {
     /// A request needs one of these, unless there are none.

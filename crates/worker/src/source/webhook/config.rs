@@ -7,13 +7,13 @@ use std::sync::Arc;
 use anyhow::{Context, Error, Result, bail};
 use hyper::header::HeaderName;
 use rivven_broker_client::pem;
+use rivven_contract::trim::trim;
 use rustls::ServerConfig;
 use serde::Deserialize;
 use tokio_rustls::TlsAcceptor;
 
 use crate::source::publisher::MAX_RECORD_BYTES;
 use crate::tls::read;
-use crate::trim::trim;
 
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -6,11 +6,11 @@ use anyhow::{Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, CONTENT_ENCODING, HeaderName};
+use rivven_contract::trim::trim;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::config::{Config, header_name};
-use crate::trim::trim;
 
 pub(super) struct Envelope {
     names: Vec<HeaderName>,

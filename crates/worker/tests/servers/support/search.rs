@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use hyper::Request;
 use percent_encoding::percent_decode_str;
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use serde_json::{Map, Value, json};
 
 use super::opensearch::MAX_REQUEST_BYTES;

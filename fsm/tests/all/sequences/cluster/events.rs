@@ -102,7 +102,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "storage.size is halved" => w.requested().storage_bytes /= 2,
     "the storage class changes" => w.requested().storage_class.push('x'),
     "the first storage class is mistyped" => if w.history.accepted.is_none() && w.has_no_volume() { MISTYPED.clone_into(&mut w.requested().storage_class); },
-    "the first spec has one broker of a tested version" => if w.history.accepted.is_none() { w.requested().replicas = 1; w.spec.candidate.capabilities = standalone(); rivven_fsm::versions::NEWEST.clone_into(&mut w.requested().version); },
+    "the first spec has one broker of a tested version" => if w.history.accepted.is_none() { w.requested().replicas = 1; w.spec.candidate.capabilities = standalone(); rivven_contract::versions::NEWEST.clone_into(&mut w.requested().version); },
     "the version falls" => w.change_version(-1),
 
     // Faults of brokers.

@@ -1,5 +1,6 @@
 //! Checks decisions against the true state of a cluster.
 
+use rivven_contract::versions::is_tested;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::is_placeholder;
 use rivven_fsm::cluster::{Object, ReclaimPolicy, Step};
@@ -7,7 +8,6 @@ use rivven_fsm::facts::Pod;
 use rivven_fsm::facts::version::version_key;
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::{ConditionType, Reason};
-use rivven_fsm::versions::is_tested;
 
 use super::state::{BROKERS, Cluster, Volume};
 use crate::common::values::{foreign, unreadable};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use rivven_operator::annotations;
 use rivven_operator::api::crds;
 use serde::Deserialize;

@@ -8,7 +8,7 @@ mod removals;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rivven_fsm::pattern::matches;
+use rivven_contract::pattern::matches;
 use serde_json::Value;
 
 use self::cases::Case;

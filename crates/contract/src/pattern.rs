@@ -1,4 +1,4 @@
-//! Topic patterns, for the operator and for `rivven-backup`.
+//! Patterns of the names of topics and groups.
 
 /// Whether the name matches the pattern, in which `*` stands for any characters.
 ///

@@ -3,9 +3,6 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use crate::shell;
-use crate::status::{Finding, Reason};
-
 /// `rivven-backup` reports it beside its error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
@@ -26,19 +23,5 @@ impl Owner {
             cluster,
             until: None,
         }
-    }
-
-    /// Reports that it has taken the archive of a backup whose cluster still has its records.
-    pub(super) fn has_taken(&self, (namespace, backup): (&str, &str)) -> Finding {
-        let (uid, cluster) = (
-            shell::word(&self.uid),
-            self.cluster.as_deref().unwrap_or_default(),
-        );
-        let seen = format!(
-            "nothing is saved, because another cluster, {cluster}, has taken the archive over; this backup's own cluster has all its records"
-        );
-        Finding::new(Reason::ArchiveTakenOver, seen).with_action(format!(
-            "unless that was intended, stop the other cluster's backup, and take the archive back: kubectl annotate rivvenbackup {backup} -n {namespace} --overwrite rivven.io/take-over-archive={uid}"
-        ))
     }
 }

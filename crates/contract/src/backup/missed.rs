@@ -4,9 +4,6 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use crate::phase::Kind;
-use crate::status::{Confirmation, Finding, Reason};
-
 /// How the id of an archive's damaged files begins. That of a volume's damage, in the same annotation, does not.
 pub const DAMAGE_ID_PREFIX: &str = "files-";
 /// What follows if a restore leaves out damaged files.
@@ -76,15 +73,5 @@ impl Missed {
         } else {
             format!("{unsaved}, and {damaged}")
         }
-    }
-
-    pub(crate) fn finding(&self, backup: (&str, &str)) -> Option<Finding> {
-        let confirmation = Confirmation::set(Confirmation::GAPS, &self.id);
-        let command = confirmation.command(Kind::Backup, backup);
-        let seen = format!("the archive lacks {}", self.describe_with_cause());
-        let finding = Finding::warning(Reason::RecordsNotSaved, [seen])?
-            .with_action(format!("to confirm the loss, run `{command}`"))
-            .confirmed_by(confirmation);
-        Some(finding)
     }
 }

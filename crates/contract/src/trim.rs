@@ -8,18 +8,16 @@ use serde::{Deserialize, Deserializer};
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Returns the text without surrounding white space and byte-order marks.
-pub(crate) fn trim(text: &str) -> &str {
+pub fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == BYTE_ORDER_MARK)
 }
 
 /// Trims a setting: `#[serde(deserialize_with = "trim::text")]`.
-pub(crate) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Ok(trim(&String::deserialize(deserializer)?).to_owned())
 }
 
 /// Trims an optional setting: `#[serde(default, deserialize_with = "trim::optional")]`.
-pub(crate) fn optional<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<String>, D::Error> {
+pub fn optional<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(Option::<String>::deserialize(deserializer)?.map(|text| trim(&text).to_owned()))
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
+use rivven_contract::backup::Refusal;
 use rivven_fsm::backup::{Archive, Follower, LossTimes, Missed, Owner};
 use rivven_fsm::recovery::{Ownership, time};
-use serde::Deserialize;
 
 use crate::api::RivvenBackup;
 use crate::api::backup::{ArchiveOwner, Loss};
@@ -19,23 +19,12 @@ use crate::shared::evidence::ownership;
 use crate::shared::last_backup::{LastBackup, confirmed_gap, confirmed_losses, point_time};
 use crate::shared::summary::reports_loss;
 
-/// The first line of the termination message of a run that the archive has refused.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Refusal {
-    owner: Owner,
-    loss_times: LossTimes,
-    #[serde(default)]
-    noticed_times: LossTimes,
-}
-
-impl Refusal {
-    pub(super) fn of(pod: &Pod) -> Option<Self> {
-        let Attempt::Failed(end) = outcome(pod) else {
-            return None;
-        };
-        serde_json::from_str(end?.message.as_ref()?.lines().next()?).ok()
-    }
+/// Returns why the archive has refused the run of this pod.
+pub(super) fn refusal(pod: &Pod) -> Option<Refusal> {
+    let Attempt::Failed(end) = outcome(pod) else {
+        return None;
+    };
+    serde_json::from_str(end?.message.as_ref()?.lines().next()?).ok()
 }
 
 pub(super) struct Report {
@@ -168,7 +157,9 @@ fn losses(
     last: Option<&LastBackup>,
     refused: Option<&Refusal>,
 ) -> Vec<Loss> {
-    let mut times = refused.map(|it| it.loss_times.clone()).unwrap_or_default();
+    let mut times = refused
+        .map(|it| it.times.loss_times.clone())
+        .unwrap_or_default();
     times.extend(
         last.into_iter()
             .flat_map(|it| it.shortfalls.loss_times.clone()),
@@ -180,7 +171,7 @@ fn losses(
     let noticed = |point: &String| {
         let of_last = last.and_then(|it| it.shortfalls.noticed_times.get(point));
         of_last
-            .or(refused.and_then(|it| it.noticed_times.get(point)))
+            .or(refused.and_then(|it| it.times.noticed_times.get(point)))
             .copied()
     };
     let loss = |point: &String| {

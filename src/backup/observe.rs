@@ -8,15 +8,15 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::{Resource, ResourceExt};
+use rivven_contract::backup::{Refusal, Saved, Shortfalls};
 use rivven_fsm::backup::{self as fsm, Missed, Object, Success};
 use rivven_fsm::cluster::Summary;
 use rivven_fsm::facts::{Cluster, Presence};
 use rivven_fsm::reconcile::Meta;
 use rivven_fsm::schedule;
-use serde::Deserialize;
 use serde_json::Value;
 
-use super::archive::{self, Refusal};
+use super::archive;
 use super::desired::{self, Store};
 use super::schedule::{Schedule, has_schedule};
 use super::{follower, render, voucher};
@@ -38,7 +38,7 @@ use crate::observer::Observer;
 use crate::reconcile::Context;
 use crate::shared::archive::{archive_job, archive_unsupported, missing_pod};
 use crate::shared::archive_job::archive_id;
-use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, Shortfalls, point_time};
+use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, point_time};
 use crate::shared::rebuild;
 use crate::shared::summary::resolve_cluster_despite;
 
@@ -67,30 +67,6 @@ impl BackupView {
         let missed = self.observation.archive.missed.as_ref();
         lost.saturating_add(missed.map_or(0, |it| it.records))
             .min(i64::MAX.unsigned_abs())
-    }
-}
-
-/// The termination message that `rivven-backup create --result` writes.
-#[derive(Default, Deserialize)]
-struct RunResult {
-    /// The restore point, named after the time up to which it has all records.
-    point: String,
-    /// The earlier time up to which it has them, if an open transaction held records back.
-    until: Option<DateTime<Utc>>,
-    records: u64,
-    bytes: u64,
-    gaps: u64,
-    #[serde(default)]
-    protected: Vec<String>,
-    #[serde(flatten)]
-    shortfalls: Shortfalls,
-}
-
-impl RunResult {
-    /// The gaps without the missed records, which are reported until they are confirmed.
-    fn lost(&self) -> u64 {
-        let missed = self.shortfalls.missed.as_ref();
-        self.gaps.saturating_sub(missed.map_or(0, |it| it.records))
     }
 }
 
@@ -273,7 +249,7 @@ async fn history(
         },
         newest,
         has_any_success: any_success.is_some(),
-        refusal: failed.and_then(Refusal::of),
+        refusal: failed.and_then(archive::refusal),
     }
 }
 
@@ -469,14 +445,16 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
         .message
         .as_deref()
         .and_then(|it| serde_json::from_str(it).ok());
-    let result: RunResult = result.unwrap_or_default();
+    let result: Saved = result.unwrap_or_default();
+    // Missed records are reported apart from other gaps, until they are confirmed.
+    let missed = result.shortfalls.missed.as_ref().map_or(0, |it| it.records);
     let until = result.until.or(point_time(&result.point));
     let success = Success {
         until: until.unwrap_or_else(|| time(&end.started_at)),
         at: time(&end.finished_at),
         records: result.records,
         bytes: result.bytes,
-        gaps: result.lost(),
+        gaps: result.gaps.saturating_sub(missed),
         new_gaps: 0,
     };
     let shortfalls = result.shortfalls;

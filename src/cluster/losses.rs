@@ -4,11 +4,11 @@
 //! annotation, which stays, has the hashed id of each one that was recorded.
 
 use kube::ResourceExt;
+use rivven_contract::proxy::ProxyHealth;
 use serde_json::Value;
 
 use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::RivvenCluster;
-use crate::broker::ProxyHealth;
 use crate::k8s::metadata;
 
 /// Users can write the annotation, and a condition's message has at most 32 KiB.

@@ -171,7 +171,7 @@ fn add_stats(connector: &mut ConnectorStatus, figures: &ConnectorStats, namespac
             table: copy.table.clone(),
             rows: Some(copy.rows).filter(fits)?,
             estimated_rows: copy.estimated_rows.filter(fits),
-            tables_left: Some(copy.tables_left).filter(fits)?,
+            tables_left: u64::try_from(copy.tables_left).ok().filter(fits)?,
             waiting_for: copy.waiting_for.clone(),
         })
     });

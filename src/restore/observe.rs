@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ContainerStateTerminated;
 use kube::ResourceExt;
+use rivven_contract::backup::RestoredRecords;
 use rivven_fsm::backup::Missed;
 use rivven_fsm::cluster::Summary;
 use rivven_fsm::facts::{Pod, Prerequisite, Presence};
@@ -44,17 +45,6 @@ pub(crate) struct RestoreView {
     pub desired: Option<Value>,
     /// The records that the last outcome lacks.
     pub missed: Option<Missed>,
-}
-
-/// The termination message that `rivven-backup restore --result` writes.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct RunResult {
-    written: u64,
-    there: u64,
-    headers_lost: u64,
-    deleted: u64,
-    missed: Option<Missed>,
 }
 
 /// The content of the annotation `rivven.io/last-restore`.
@@ -235,7 +225,7 @@ async fn attempts(
 ) -> Attempts {
     let result_of = |end: Option<&ContainerStateTerminated>| {
         let result = end.and_then(|end| serde_json::from_str(end.message.as_deref()?).ok());
-        let result: RunResult = result.unwrap_or_default();
+        let result: RestoredRecords = result.unwrap_or_default();
         let outcome = Outcome {
             at: end
                 .and_then(|end| end.finished_at.as_ref())
@@ -243,7 +233,7 @@ async fn attempts(
             written: result.written,
             there: result.there,
             headers_lost: result.headers_lost,
-            deleted: (result.deleted > 0).then_some(result.deleted),
+            deleted: result.deleted.filter(|it| *it > 0),
             dry_run: restore.spec.dry_run,
             what: what.to_owned(),
         };

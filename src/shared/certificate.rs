@@ -6,11 +6,12 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
+use rivven_contract::proxy::ProxyStatus;
 use rivven_fsm::facts::Prerequisite;
 
 use crate::annotations::{self, Annotations};
 use crate::api::{TlsSpec, security};
-use crate::broker::{Certificate, ProxyStatus, Tls};
+use crate::broker::{Certificate, Tls};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;

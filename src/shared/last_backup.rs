@@ -5,7 +5,8 @@ use std::sync::Arc;
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use rivven_fsm::backup::{LossTimes, Missed, ReadBack, Success};
+use rivven_contract::backup::Shortfalls;
+use rivven_fsm::backup::{Missed, Success};
 use serde::{Deserialize, Serialize};
 
 use super::archive_job::archive_id;
@@ -41,30 +42,6 @@ pub(crate) struct LastBackup {
     pub(crate) backup: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) archive: Option<String>,
-}
-
-/// What a successful run could not do, and why.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Shortfalls {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) incomplete: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) not_pruned: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) superseded: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) read_back: Option<ReadBack>,
-    /// A follower updates the remaining fields between runs.
-    #[serde(skip_serializing_if = "LossTimes::is_empty")]
-    pub(crate) noticed_times: LossTimes,
-    #[serde(skip_serializing_if = "LossTimes::is_empty")]
-    pub(crate) loss_times: LossTimes,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) missed: Option<Missed>,
-    /// The topics that the broker has and the archive does not.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) left_out: Option<String>,
 }
 
 /// Makes what a pod reports fit for a status, and for the command in its message.

@@ -216,7 +216,7 @@ async fn describe_topic(
 /// A topic that the broker could not open is not absent: it must neither be created nor count as deleted.
 fn unlisted(caches: &Caches, broker: &BrokerAddress, topic: &str) -> fsm::Reported {
     let pod = caches.pods.get(&broker.namespace, &broker.pod);
-    let files = pod.and_then(|it| volume_check::result(&it)?.files);
+    let files = pod.and_then(|it| volume_check::result(&it)?.0.files);
     if files.is_some_and(|it| it.may_have_closed(topic)) {
         let why = "it may open too few files for all topics; see the condition FilesAvailable of the RivvenCluster";
         return fsm::Reported::Unknown {

@@ -316,9 +316,9 @@ async fn after_a_loss_all_advice_names_its_time_and_not_that_of_an_earlier_loss(
     const LATEST: &str = "2020-01-02T09:00:00.500Z";
     let world = followed().await;
     let report = async |times: Value| {
-        let now = world.sim.now();
-        let status = json!({ "recoverableUntil": now, "savingSince": now, "behindSeconds": 1, "lossTimes": times });
-        world.fleet.report("follower", status);
+        world
+            .fleet
+            .follower_saves(serde_json::from_value(times).unwrap());
         world.pass(90).await;
     };
     report(json!({ "20200101T020000Z": EARLIER })).await;

@@ -15,7 +15,6 @@ use crate::support::{
     pods, replace, topic,
 };
 
-const UNDELIVERED: &str = "rivven.io/undelivered";
 const GAP: u64 = 7_000_000;
 
 /// Starts one broker with the topic `orders`, whose records are kept for an hour.

@@ -19,6 +19,7 @@ mod process_leader;
 mod process_servers;
 mod public_roots;
 mod render;
+mod reports;
 mod revision;
 mod stored_json;
 mod versions;

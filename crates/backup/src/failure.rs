@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use rivven_contract::backup::{LossTimes, Owner, exit};
-use serde::Serialize;
+use rivven_contract::backup::{Owner, Refusal, Times, exit};
 
 /// The termination message of a container takes 4 KiB, and a result may hold two such lines.
 const LONGEST: usize = 1100;
@@ -33,25 +32,12 @@ impl fmt::Display for Blocked {
 
 impl std::error::Error for Blocked {}
 
-/// The times of an archive's unconfirmed losses, by their protected restore points.
-#[derive(Clone, Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Times {
-    /// That of the last state before each loss.
-    pub loss_times: LossTimes,
-    /// When each was noticed.
-    pub noticed_times: LossTimes,
-}
-
-/// The archive refuses the broker until a person takes it over. The operator reads these fields.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
+/// The archive refuses the broker until a person takes it over.
+#[derive(Debug)]
 pub(crate) struct NotOwner {
     pub owner: Owner,
     /// The owner's unconfirmed losses, once they were read.
-    #[serde(flatten)]
     pub times: Option<Times>,
-    #[serde(skip)]
     message: String,
 }
 
@@ -74,8 +60,14 @@ impl fmt::Display for NotOwner {
 /// The content of the result file: the error, after a line of JSON if the archive has refused a backup.
 pub(crate) fn result(error: &anyhow::Error) -> String {
     match error.downcast_ref::<NotOwner>() {
-        Some(fields) if fields.times.is_some() => {
-            format!("{}\n{}", serde_json::json!(fields), describe(error))
+        Some(NotOwner {
+            owner,
+            times: Some(times),
+            ..
+        }) => {
+            let (owner, times) = (owner.clone(), times.clone());
+            let refusal = serde_json::json!(Refusal { owner, times });
+            format!("{refusal}\n{}", describe(error))
         }
         _ => describe(error),
     }
@@ -125,4 +117,9 @@ pub(crate) fn short_list(items: impl ExactSizeIterator<Item = impl AsRef<str>>) 
         list += item.as_ref();
     }
     list
+}
+
+/// The same, or `None` if there are no items.
+pub(crate) fn short_list_of_any(items: &[String]) -> Option<String> {
+    (!items.is_empty()).then(|| short_list(items.iter()))
 }

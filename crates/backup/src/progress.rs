@@ -3,11 +3,12 @@
 
 use std::io::{IsTerminal, Write, stderr};
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use http::Response;
 use http::header::{CONTENT_TYPE, HeaderValue};
+use rivven_contract::backup;
 use rivven_listener::serve_http;
 use tokio::net::TcpListener;
 
@@ -17,7 +18,7 @@ const ELSEWHERE: Duration = Duration::from_secs(30);
 const BAR: u64 = 30;
 
 /// What is done, in hundredths. A process has one run.
-static PERCENT: AtomicU64 = AtomicU64::new(0);
+static PERCENT: AtomicU8 = AtomicU8::new(0);
 
 /// Answers everybody who asks this port, as long as the process runs. No run fails because it cannot.
 pub(crate) async fn tell(port: u16) {
@@ -25,7 +26,8 @@ pub(crate) async fn tell(port: u16) {
 }
 
 fn percent() -> String {
-    format!("{{\"percent\":{}}}", PERCENT.load(Ordering::Relaxed))
+    let percent = PERCENT.load(Ordering::Relaxed);
+    serde_json::json!(backup::Progress { percent }).to_string()
 }
 
 /// The same with another answer.
@@ -122,18 +124,16 @@ impl Progress {
         (self.done + self.here).min(self.total)
     }
 
-    fn percent(&self) -> u64 {
-        self.done() * 100 / self.total.max(1)
+    fn percent(&self) -> u8 {
+        u8::try_from(self.done() * 100 / self.total.max(1)).unwrap_or(100)
     }
 
     fn tell(&self) {
         let done = self.done();
         let rate = done.saturating_sub(self.before) / self.began.elapsed().as_secs().max(1);
         let left = (self.total - done) / rate.max(1);
-        let line = format!(
-            "{} %, {rate} records a second, {left} s left",
-            self.percent()
-        );
+        let percent = self.percent();
+        let line = backup::Progress { percent }.describe(rate, left);
         // Nothing depends on whether somebody reads it.
         let _ = if self.terminal {
             let full =

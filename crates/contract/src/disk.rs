@@ -1,5 +1,7 @@
 //! What the proxy reports about the files on the broker's volume, and what it shares with the trimmer.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The folder of a partition in which the broker writes the compacted copy of a segment.
@@ -9,6 +11,34 @@ pub const LARGE_SEGMENT: u64 = 1 << 20;
 /// The file in the folder `wal` in which the proxy tells the trimmer how many bytes XFS has only
 /// preallocated. It holds one decimal number.
 pub const PREALLOCATED: &str = ".preallocated";
+
+/// `proxy.disk` in `/health`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DiskHealth {
+    pub full: bool,
+    pub io_error: Option<String>,
+    /// `None`: the file system reports no size.
+    pub usage: Option<DiskUsage>,
+    pub contents: Option<Contents>,
+    pub compaction: Option<Compaction>,
+    /// The topics whose compaction waits, each with a group that lags.
+    pub compaction_waits: BTreeMap<String, String>,
+}
+
+/// The space of the volume's file system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DiskUsage {
+    pub capacity_bytes: Option<u64>,
+    pub used_bytes: u64,
+    pub available_bytes: u64,
+    pub reserve_bytes: Option<u64>,
+    /// What clients can write before the proxy refuses records.
+    pub writable_bytes: Option<u64>,
+    /// `None`: the proxy is older, and counts preallocated space as used.
+    pub preallocated_bytes: Option<u64>,
+}
 
 /// What fills the volume: `proxy.disk.contents` in `/health`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +104,7 @@ pub struct Limited {
 }
 
 /// What limits the compaction of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Cause {
     /// A failed compaction has left a copy, which only a restart deletes.
     AbandonedCopy,

@@ -12,6 +12,7 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use kube::{Resource, ResourceExt};
+use rivven_contract::backup::Progress;
 use rivven_contract::shell;
 use rivven_operator::api::{Phase, RivvenBackup, RivvenRestore};
 use rivven_operator::names;
@@ -357,8 +358,10 @@ async fn show(pods: &Api<Pod>, pod: &str) -> Result<(), Error> {
     let mut on_line = false;
     while let Some(Ok(line)) = lines.next().await {
         let line = plain(&line);
-        if let Some(percent) = progress(&line).filter(|_| stdout().is_terminal()) {
-            let full = "#".repeat(percent * 30 / 100);
+        if let Some(Progress { percent }) =
+            Progress::of_line(&line).filter(|_| stdout().is_terminal())
+        {
+            let full = "#".repeat(usize::from(percent) * 30 / 100);
             write!(stdout(), "\r[{full:-<30}] {line}\x1b[K")?;
             stdout().flush()?;
             on_line = true;
@@ -375,16 +378,6 @@ async fn show(pods: &Api<Pod>, pod: &str) -> Result<(), Error> {
         print("\n")?;
     }
     Ok(())
-}
-
-/// Parses the percentage in `saving: 42 %, …`, which `rivven-backup` prints without a terminal.
-fn progress(line: &str) -> Option<usize> {
-    let (_, rest) = line.split_once(": ")?;
-    rest.split_once(" %, ")?
-        .0
-        .parse()
-        .ok()
-        .filter(|percent| *percent <= 100)
 }
 
 /// Creates a RivvenRestore and shows its progress.

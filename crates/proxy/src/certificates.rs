@@ -3,32 +3,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use chrono::{DateTime, Utc};
+use chrono::Utc;
+use rivven_contract::proxy::ProxyStatus;
 use rustls::pki_types::ServerName;
-use serde::Serialize;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::files::{Files, Paths};
 use crate::tls::Tls;
 
-/// A part of the answer of `/proxy/status`.
-#[derive(Clone, Default, PartialEq, Serialize)]
-pub(crate) struct Status {
-    files: String,
-    error: Option<String>,
-    /// When the served certificate expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires: Option<DateTime<Utc>>,
-    /// Why our own clients cannot use the served certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    defect: Option<String>,
-}
-
 #[derive(Clone)]
 pub(crate) struct Current {
     pub(crate) tls: Tls,
-    pub(crate) status: Status,
+    pub(crate) status: ProxyStatus,
 }
 
 pub(crate) struct Certificates {
@@ -54,7 +41,7 @@ impl Certificates {
         })?;
         let current = watch::Sender::new(Current {
             tls,
-            status: Status::default(),
+            status: ProxyStatus::default(),
         });
         let certificates = Self {
             paths,
@@ -112,11 +99,12 @@ impl Certificates {
                 served
             }
         };
-        let status = Status {
+        let status = ProxyStatus {
             files,
             error,
             expires: tls.certificate.expires(),
             defect: tls.certificate.defect(),
+            ..ProxyStatus::default()
         };
         if let Some(defect) = &status.defect {
             warn!("{defect}. It is served, because there is no better certificate");

@@ -17,8 +17,8 @@ use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rivven_broker_client::access;
+use rivven_contract::proxy::{ProxyHealth, ProxyStatus};
 use rivven_listener::Slots;
-use serde::Serialize;
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use crate::access::Gate;
 use crate::addresses::Addresses;
 use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
-use crate::certificates::{self, Current};
+use crate::certificates::Current;
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
 use crate::metrics::{DiskSizes, GuestUsage, Metrics};
 use crate::quotas::Quotas;
@@ -48,18 +48,6 @@ const NEEDS_TOKEN: &str =
     "This request needs the cluster's token: send Authorization: Bearer TOKEN.";
 
 type Body = Either<UnsyncBoxBody<Bytes, anyhow::Error>, String>;
-
-/// The answer of `/proxy/status`.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Status {
-    #[serde(flatten)]
-    certificates: certificates::Status,
-    /// Tells the operator that a certificate may lack the broker's internal name.
-    public_names: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    access: Option<access::Status>,
-}
 
 pub(crate) struct HttpPort {
     pub(crate) quotas: Option<Arc<Quotas>>,
@@ -154,19 +142,19 @@ impl HttpPort {
         }
     }
 
-    fn status(&self) -> Status {
+    fn status(&self) -> ProxyStatus {
         let certificates = self
             .certificates
             .as_ref()
             .map(|current| current.borrow().status.clone());
-        Status {
-            certificates: certificates.unwrap_or_default(),
+        ProxyStatus {
             public_names: true,
             access: self.gate.as_deref().map(|gate| access::Status {
                 guests: self.quotas.as_ref().and_then(|it| it.storage.usage()),
                 limited_logins: self.quotas.iter().flat_map(|it| it.limited()).collect(),
                 ..gate.status()
             }),
+            ..certificates.unwrap_or_default()
         }
     }
 
@@ -237,19 +225,17 @@ impl HttpPort {
         let (mut head, body) = answer.into_parts();
         let mut text = String::from_utf8(body.collect().await?.to_bytes().into())?;
         if let Ok(mut health @ Value::Object(_)) = serde_json::from_str(&text) {
-            health["proxy"] = workarounds.health();
-            if let Some(address) = self.addresses.limited(Instant::now()) {
-                health["proxy"]["limitedAddress"] = json!(address);
-            }
-            if let Some(quotas) = &self.quotas {
-                health["proxy"]["limitedLogins"] = json!(quotas.limited());
-            }
             // The operator takes this field as a promise that the disk is protected.
-            if let Some(disk) = workarounds.disk_health().await
-                && !self.version.is_known_to_be_other().await
-            {
-                health["proxy"]["disk"] = disk;
+            let mut disk = workarounds.disk_health().await;
+            if disk.is_some() && self.version.is_known_to_be_other().await {
+                disk = None;
             }
+            health["proxy"] = json!(ProxyHealth {
+                limited_address: self.addresses.limited(Instant::now()),
+                limited_logins: self.quotas.as_ref().map(|it| it.limited()),
+                disk,
+                ..workarounds.health()
+            });
             text = health.to_string();
             head.headers.remove(CONTENT_LENGTH);
         }

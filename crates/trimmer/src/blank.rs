@@ -5,8 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// The operator reports a lost volume for this exit code.
-const BLANK_VOLUME: u8 = 66;
+use rivven_contract::volume_check::BLANK_VOLUME;
 
 /// Returns the exit code if the file `expectation` says that the volume has had records, and the volume has no
 /// partition. What cannot be read is unknown, and lets the broker start.

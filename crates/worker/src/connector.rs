@@ -66,9 +66,9 @@ pub(crate) async fn supervise(connector: Arc<dyn Connector>, context: Context) {
         loop {
             // `run` talks to the same server and reports why it is unavailable.
             let _ = connector.monitor(&context).await;
-            context.status.lock().lag = None;
-            context.status.lock().retained_wal_bytes = None;
-            context.status.lock().replay_wal_bytes = None;
+            context.status.lock().health.lag = None;
+            context.status.lock().health.retained_wal_bytes = None;
+            context.status.lock().health.replay_wal_bytes = None;
             tokio::time::sleep(MONITOR_INTERVAL).await;
         }
     };
@@ -114,7 +114,7 @@ async fn run_with_retries(connector: &dyn Connector, context: &Context) {
 /// also grows while a source repeats records. `failed_copy` holds the table and the highest row count at
 /// which a copy has failed: on a busy database, checkpoints advance even while a copy is stuck.
 fn has_progressed(status: &Status, failed_copy: &mut Option<CopyProgress>) -> bool {
-    let copy = status.report().copy;
+    let copy = status.report().health.copy;
     let is_stuck = match (&copy, &*failed_copy) {
         (Some(now), Some(before)) => now.table == before.table && now.rows <= before.rows,
         _ => false,

@@ -65,7 +65,7 @@ impl Metrics<'_> {
         let counters = Family::<Vec<Label>, Counter>::default();
         let gauges = Family::<Vec<Label>, Gauge<u64, AtomicU64>>::default();
         for report in &self.reports {
-            let connector = report.name.replace(['"', '\\', '\n'], "_");
+            let connector = report.health.name.replace(['"', '\\', '\n'], "_");
             for (label, value) in read(report) {
                 let mut labels = vec![(self.role.as_str(), connector.clone())];
                 labels.extend(label);
@@ -85,29 +85,29 @@ impl Metrics<'_> {
     }
 
     fn add_common(&mut self) {
-        self.add("events", "Records delivered", |it| {
-            Some(it.events_processed)
-        });
-        self.add("errors", "Errors", |it| Some(it.errors_count));
+        self.add("events", "Records delivered", |it| Some(it.records()));
+        self.add("errors", "Errors", |it| Some(it.health.errors_count));
         self.add("running", "Whether the connector is running", |it| {
-            Some((it.status == State::Running).into())
+            Some((it.health.status == State::Running).into())
         });
         self.family("state", "1 for the current state", |it| {
-            State::ALL.map(|state| labelled("state", state.into(), it.status == state))
+            State::ALL.map(|state| labelled("state", state.into(), it.health.status == state))
         });
         self.add("stale_tables", "Tables whose rows may be wrong", |it| {
-            Some(it.stale_tables.len() as u64)
+            Some(it.health.stale_tables.len() as u64)
         });
         self.family("warning", "1 for each current warning", |it| {
-            let all = it.warnings.clone().into_iter();
-            all.map(|warning| labelled("reason", warning.reason, true))
+            let all = it.health.warnings.clone().into_iter();
+            all.map(|warning| labelled("reason", &warning.reason, true))
         });
     }
 
     fn add_sink_metrics(&mut self) {
-        self.add("lag", "Records after the committed offsets", |it| it.lag);
+        self.add("lag", "Records after the committed offsets", |it| {
+            it.health.lag
+        });
         let help = "Records sent to the dead-letter topic";
-        self.add("dead_letters", help, |it| it.dead_letters);
+        self.add("dead_letters", help, |it| it.health.dead_letters);
     }
 
     fn add_source_metrics(mut self) {
@@ -116,25 +116,32 @@ impl Metrics<'_> {
             all.map(|(outcome, count)| labelled("outcome", outcome, count))
         });
         let help = "WAL that the slot holds back, without the replay window";
-        self.add("retained_wal_bytes", help, |it| it.retained_wal_bytes);
+        self.add("retained_wal_bytes", help, |it| {
+            it.health.retained_wal_bytes
+        });
         let help = "WAL that the slot holds back to publish it again if the broker loses records";
-        self.add("replay_wal_bytes", help, |it| it.replay_wal_bytes);
+        self.add("replay_wal_bytes", help, |it| it.health.replay_wal_bytes);
         let help = "Age of the last change when it was published";
-        self.add("lag_seconds", help, |it| it.lag_seconds);
+        self.add("lag_seconds", help, |it| it.health.lag_seconds);
 
         // These have no table label, because a database may have thousands. `/health` lists the tables.
         self.add("copy_tables_left", "Tables that are not copied yet", |it| {
-            Some(it.copy.as_ref().map_or(0, |copy| copy.tables_left as u64))
+            Some(
+                it.health
+                    .copy
+                    .as_ref()
+                    .map_or(0, |copy| copy.tables_left as u64),
+            )
         });
         self.add("copy_rows", "Rows copied of the current table", |it| {
-            Some(it.copy.as_ref()?.rows)
+            Some(it.health.copy.as_ref()?.rows)
         });
         let help = "Estimated rows of the current table";
         self.add("copy_estimated_rows", help, |it| {
-            it.copy.as_ref()?.estimated_rows
+            it.health.copy.as_ref()?.estimated_rows
         });
         self.add("copy_waiting", "Whether the copy waits", |it| {
-            Some(it.copy.as_ref()?.waiting_for.is_some().into())
+            Some(it.health.copy.as_ref()?.waiting_for.is_some().into())
         });
 
         self.add_verify_metrics();
@@ -145,7 +152,7 @@ impl Metrics<'_> {
         self.reports.retain(|it| it.comparisons.is_some());
         let help = "1 for the last comparison's result";
         self.family("verdict", help, |it| {
-            let current = it.verify.as_ref().map(|it| it.verdict);
+            let current = it.health.verify.as_ref().map(|it| it.verdict);
             [
                 ("pending", None),
                 ("equal", Some(Verdict::Equal)),

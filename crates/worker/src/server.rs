@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Response, StatusCode};
+use rivven_contract::worker::WorkerHealth;
 use rivven_listener::serve_http;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -55,11 +56,12 @@ fn health(path: &str, statuses: &[Arc<Status>], uptime: Duration) -> Result<Resp
         statuses
             .iter()
             .filter(|status| status.role == role)
-            .map(|status| status.report())
+            .map(|status| status.report().health)
             .collect()
     };
-    let healthy = reports().all(|report| matches!(report.status, State::Running | State::Stopped));
-    let ready = reports().any(|report| report.status == State::Running);
+    let healthy =
+        reports().all(|report| matches!(report.health.status, State::Running | State::Stopped));
+    let ready = reports().any(|report| report.health.status == State::Running);
     let connected = reports().filter_map(|report| report.broker_connected).min();
     let code = |ok| if ok { 200 } else { 503 };
     match path {
@@ -67,12 +69,12 @@ fn health(path: &str, statuses: &[Arc<Status>], uptime: Duration) -> Result<Resp
         "/ready" => respond(code(ready), &json!({ "ready": ready })),
         "/health" => respond(
             code(healthy),
-            &json!({
-                "status": if healthy { "healthy" } else { "unhealthy" },
-                "broker_connected": connected == Some(true),
-                "sources": reports_of(Role::Source),
-                "sinks": reports_of(Role::Sink),
-                "uptime_secs": uptime.as_secs(),
+            &json!(WorkerHealth {
+                status: Some(if healthy { "healthy" } else { "unhealthy" }.to_owned()),
+                broker_connected: Some(connected == Some(true)),
+                sources: reports_of(Role::Source),
+                sinks: reports_of(Role::Sink),
+                uptime_secs: Some(uptime.as_secs()),
             }),
         ),
         _ => respond(404, &json!({ "error": "use /health, /ready or /live" })),

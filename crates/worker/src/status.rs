@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
+use rivven_contract::worker::{ConnectorHealth, Warning};
+pub(crate) use rivven_contract::worker::{CopyProgress, StaleTable, State, Verdict, Verified};
 
 use crate::backlog::LogOffset;
 use crate::redact::Redactor;
@@ -24,77 +25,6 @@ impl Role {
     }
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum State {
-    #[default]
-    Starting,
-    Running,
-    /// The connector had an error and is retrying.
-    Unhealthy,
-    /// The connector had an error and is not retried.
-    Failed,
-    Stopped,
-}
-
-impl State {
-    pub(crate) const ALL: [Self; 5] = [
-        Self::Starting,
-        Self::Running,
-        Self::Unhealthy,
-        Self::Failed,
-        Self::Stopped,
-    ];
-}
-
-impl From<State> for &str {
-    fn from(state: State) -> Self {
-        match state {
-            State::Starting => "starting",
-            State::Running => "running",
-            State::Unhealthy => "unhealthy",
-            State::Failed => "failed",
-            State::Stopped => "stopped",
-        }
-    }
-}
-
-/// The copy that a CDC source works on.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct CopyProgress {
-    pub(crate) table: String,
-    pub(crate) rows: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) estimated_rows: Option<u64>,
-    /// The number of tables still to copy, including `table`.
-    pub(crate) tables_left: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) waiting_for: Option<String>,
-}
-
-/// A table that may differ from its records, or that the source cannot capture.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct StaleTable {
-    pub(crate) table: String,
-    pub(crate) cause: String,
-}
-
-/// What the comparison of a table with its topic has shown. Among several tables, the greatest counts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Verdict {
-    Equal,
-    Unknown,
-    Differs,
-}
-
-/// The result of the last scheduled comparison. It has no count or time, so it rarely changes.
-#[derive(Clone, Serialize)]
-pub(crate) struct Verified {
-    pub(crate) verdict: Verdict,
-    pub(crate) message: String,
-}
-
 /// The metrics of scheduled comparisons.
 #[derive(Clone)]
 pub(crate) struct Comparisons {
@@ -104,65 +34,26 @@ pub(crate) struct Comparisons {
     pub(crate) differences: u64,
 }
 
-/// A problem that lasts while the connector keeps running.
-#[derive(Clone, PartialEq, Serialize)]
-pub(crate) struct Warning {
-    pub(crate) reason: &'static str,
-    message: String,
-}
-
-/// A connector's entry in `/health`.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
+/// A connector's entry in `/health`, and what only the worker itself and its metrics need.
+#[derive(Clone, Default)]
 pub(crate) struct Report {
-    pub(crate) name: String,
-    pub(crate) status: State,
-    pub(crate) events_processed: u64,
-    pub(crate) errors_count: u64,
-    pub(crate) last_error: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) dead_letters: Option<u64>,
-    #[serde(skip)]
+    pub(crate) health: ConnectorHealth,
     pub(crate) last_dead_letter: Option<Instant>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) lag: Option<u64>,
-    /// The age of a CDC source's last published change when the broker acknowledged it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) lag_seconds: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) retained_wal_bytes: Option<u64>,
-    /// WAL that the slot holds back on purpose, besides `retained_wal_bytes`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) replay_wal_bytes: Option<u64>,
-    /// Why a CDC source waits for the user to let it start over.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    changes_missing: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) copy: Option<CopyProgress>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) stale_tables: Vec<StaleTable>,
-    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
-    pub(crate) verify: Option<Verified>,
-    #[serde(skip)]
     pub(crate) comparisons: Option<Comparisons>,
-    /// Sorted by reason.
-    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
-    pub(crate) warnings: Vec<Warning>,
-    /// The broker has every change that the database's log holds before this position.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) log_position: Option<String>,
     /// How far a CDC source has published. Unlike `log_position`, it is known while the source catches up.
-    #[serde(skip)]
     pub(crate) log_offset: Option<LogOffset>,
     /// All the time that a source has waited for the broker to take its records.
-    #[serde(skip)]
-    pub(crate) broker_wait: std::time::Duration,
+    pub(crate) broker_wait: Duration,
     /// The requests of a webhook source, by outcome.
-    #[serde(skip)]
     pub(crate) requests: std::collections::BTreeMap<&'static str, u64>,
     /// Whether the last request reached the broker.
-    #[serde(skip)]
     pub(crate) broker_connected: Option<bool>,
+}
+
+impl Report {
+    pub(crate) fn records(&self) -> u64 {
+        self.health.events_processed.unwrap_or(0)
+    }
 }
 
 /// What a connector reports about itself. The health endpoint and the metrics read it.
@@ -176,16 +67,21 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn new(role: Role, name: &str, redactor: Redactor) -> Self {
-        let report = Report {
+        let health = ConnectorHealth {
             name: name.to_owned(),
+            status: State::Starting,
+            events_processed: Some(0),
             dead_letters: (role == Role::Sink).then_some(0),
-            ..Report::default()
+            ..ConnectorHealth::default()
         };
         Self {
             role,
             name: name.to_owned(),
             redactor,
-            report: Mutex::new(report),
+            report: Mutex::new(Report {
+                health,
+                ..Report::default()
+            }),
             has_progressed: AtomicBool::new(false),
         }
     }
@@ -197,15 +93,15 @@ impl Status {
     pub(crate) fn report(&self) -> Report {
         let mut report = self.lock().clone();
         if report.broker_connected == Some(false)
-            && matches!(report.status, State::Starting | State::Running)
+            && matches!(report.health.status, State::Starting | State::Running)
         {
-            report.status = State::Unhealthy;
+            report.health.status = State::Unhealthy;
         }
         report
     }
 
     pub(crate) fn set(&self, state: State) {
-        if std::mem::replace(&mut self.lock().status, state) != state {
+        if std::mem::replace(&mut self.lock().health.status, state) != state {
             tracing::info!(
                 "{} {} is {}",
                 self.role.as_str(),
@@ -216,7 +112,7 @@ impl Status {
     }
 
     pub(crate) fn add_records(&self, count: usize) {
-        self.lock().events_processed += count as u64;
+        *self.lock().health.events_processed.get_or_insert(0) += count as u64;
     }
 
     /// Records progress that a restart of the connector will not repeat. This resets the retry backoff.
@@ -233,24 +129,24 @@ impl Status {
         let warning = anyhow::anyhow!("{warning}");
         let full_message = self.redactor.full_message(&warning);
         tracing::warn!("{} {}: {full_message}", self.role.as_str(), self.name);
-        self.lock().last_error = Some(self.redactor.message(&warning));
+        self.lock().health.last_error = Some(self.redactor.message(&warning));
     }
 
     /// Reports a lasting problem, or withdraws it with `None`. The operator copies the message into a
     /// status, so it must hold no counter or time. Only a change is logged.
     pub(crate) fn set_warning(&self, reason: &'static str, message: Option<&str>) {
         let new = message.map(|message| Warning {
-            reason,
+            reason: reason.to_owned(),
             message: self.redactor.message(&anyhow::anyhow!("{message}")),
         });
         {
-            let warnings = &mut self.lock().warnings;
+            let warnings = &mut self.lock().health.warnings;
             if warnings.iter().find(|it| it.reason == reason) == new.as_ref() {
                 return;
             }
             warnings.retain(|it| it.reason != reason);
             warnings.extend(new);
-            warnings.sort_by_key(|it| it.reason);
+            warnings.sort_by(|one, other| one.reason.cmp(&other.reason));
         }
         let role = self.role.as_str();
         let name = &self.name;
@@ -269,13 +165,13 @@ impl Status {
         let full_message = self.redactor.full_message(error);
         tracing::error!("{} {}: {full_message}", self.role.as_str(), self.name);
         let mut report = self.lock();
-        report.errors_count += 1;
-        report.last_error = Some(message);
+        report.health.errors_count += 1;
+        report.health.last_error = Some(message);
     }
 
     pub(crate) fn set_changes_missing(&self, cause: Option<&str>) {
         let redact = |cause: &str| self.redactor.message(&anyhow::anyhow!("{cause}"));
-        self.lock().changes_missing = cause.map(redact);
+        self.lock().health.changes_missing = cause.map(redact);
     }
 
     pub(crate) fn fail(&self, error: &anyhow::Error) {

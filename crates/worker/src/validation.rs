@@ -1,9 +1,9 @@
 //! Tells the operator which connectors are invalid, and the user where the invalid settings came from.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Error, Result, anyhow};
+use rivven_contract::worker::ValidationErrors;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -48,22 +48,16 @@ pub(crate) fn with_origin(error: Error, entry: &Value) -> Error {
     )
 }
 
-/// What `validate --result` writes: the errors of the invalid connectors, by name.
+/// What `validate --result` writes.
 #[derive(Default, Serialize)]
-pub(crate) struct Outcome {
-    sources: BTreeMap<String, String>,
-    sinks: BTreeMap<String, String>,
-    /// Why the whole file is refused.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-}
+pub(crate) struct Outcome(ValidationErrors);
 
 impl Outcome {
     pub(crate) fn refusal(error: String) -> Self {
-        Self {
+        Self(ValidationErrors {
             error: Some(error),
-            ..Self::default()
-        }
+            ..ValidationErrors::default()
+        })
     }
 
     pub(crate) fn add(&mut self, status: &Status, error: &Error) {
@@ -71,8 +65,8 @@ impl Outcome {
             return;
         }
         let errors = match status.role {
-            Role::Source => &mut self.sources,
-            Role::Sink => &mut self.sinks,
+            Role::Source => &mut self.0.sources,
+            Role::Sink => &mut self.0.sinks,
         };
         errors.insert(status.name.clone(), status.redactor.message(error));
     }
@@ -84,8 +78,8 @@ impl Outcome {
 
     fn into_json(mut self) -> serde_json::Result<String> {
         for length in ERROR_CHARS {
-            let errors = self.sources.values_mut().chain(self.sinks.values_mut());
-            for error in errors.chain(&mut self.error) {
+            let errors = self.0.sources.values_mut().chain(self.0.sinks.values_mut());
+            for error in errors.chain(&mut self.0.error) {
                 if error.chars().count() > length {
                     *error = format!("{error:.length$}…");
                 }
@@ -96,11 +90,12 @@ impl Outcome {
             }
         }
         // A part of the list would let the other invalid connectors pass for valid.
-        let count = self.sources.len() + self.sinks.len();
+        let count = self.0.sources.len() + self.0.sinks.len();
         let (name, error) = self
+            .0
             .sources
             .into_iter()
-            .chain(self.sinks)
+            .chain(self.0.sinks)
             .next()
             .unwrap_or_default();
         serde_json::to_string(&Self::refusal(format!(

@@ -26,13 +26,12 @@ pub use deleted_claims::claim_deleted_with_pod;
 pub use intent::parts::{PARTS, Part, PartRule};
 pub use intent::phases::{PHASES, PhaseRule, Reasons};
 pub use observation::{
-    AbortedRanges, AdmissionState, AutoExpand, Ca, Capabilities, Certificate, CompactionLimit,
-    CompactionNeed, Contents, Copies, Deletion, ELSEWHERE, Exposure, FailedNode, GuardedDisk,
-    Issued, MembershipState, Move, Namespaces, Object, Objects, Observation, OpenFiles, OwnCa,
-    OwnSecret, Partition, Partitions, PodResize, Provisioning, ProxyReport, ReclaimPolicy,
-    Recovery, RequestedSpec, ResizeReport, Restore, Restored, Retention, Rollout, Security,
-    Sidecars, Spec, Stall, Storage, TakenArchive, Tls, TopicFiles, Trimmer, VolumeCheck, canary,
-    diagnosis, members, rebuild,
+    AdmissionState, AutoExpand, Ca, Capabilities, Certificate, Copies, Deletion, ELSEWHERE,
+    Exposure, FailedNode, GuardedDisk, Issued, MembershipState, Move, Namespaces, Object, Objects,
+    Observation, OpenFiles, OwnCa, OwnSecret, Partition, Partitions, PodResize, Provisioning,
+    ProxyReport, ReclaimPolicy, Recovery, RequestedSpec, ResizeReport, Restore, Restored,
+    Retention, Rollout, Security, Sidecars, Spec, Stall, Storage, TakenArchive, Tls, Trimmer,
+    VolumeCheck, canary, diagnosis, members, rebuild,
 };
 pub use permissions::Permissions;
 pub use step::{Leadership, Step};

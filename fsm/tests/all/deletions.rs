@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
+use rivven_contract::disk::TopicSize;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::plan::{objects, scaling};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage};
-use rivven_fsm::cluster::{
-    self, Deletion, LiveBudget, Observation, ReclaimPolicy, Restore, Step, TopicFiles,
-};
+use rivven_fsm::cluster::{self, Deletion, LiveBudget, Observation, ReclaimPolicy, Restore, Step};
 use rivven_fsm::facts::{Figures, Membership};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::retention::{Enforcement, Kept, KeptTopics, Rules, Scope};
@@ -345,11 +344,11 @@ fn the_status_advises_to_delete_a_foreign_claim() {
 #[test]
 fn the_status_advises_to_delete_records_from_a_full_disk() {
     only_without(|[awaits_backup, is_compacted, is_internal, frees_little]| {
-        let files = TopicFiles {
+        let files = TopicSize {
             topic: if is_internal { "_schemas" } else { "orders" }.to_owned(),
-            is_compacted,
+            compacted: is_compacted,
             closed_bytes: if frees_little { 10 } else { 11 },
-            ..TopicFiles::default()
+            ..TopicSize::default()
         };
         let mut seen = single(State::Well);
         let disk = seen.storage.disk.get_or_insert_default();

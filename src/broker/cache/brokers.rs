@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use rivven_contract::proxy::ProxyHealth;
 use rivven_fsm::cluster::Partitions;
 use rivven_fsm::connect;
 use rivven_fsm::facts::Answer;
@@ -51,7 +52,7 @@ pub(in crate::broker) struct BrokerState {
     pub(in crate::broker) partitions: tokio::sync::Mutex<Option<Cached<Partitions>>>,
     pub(in crate::broker) topics: tokio::sync::Mutex<Option<Cached<Listed>>>,
     pub(in crate::broker) groups: Groups,
-    pub(in crate::broker) proxy: Mutex<Option<admin::ProxyHealth>>,
+    pub(in crate::broker) proxy: Mutex<Option<ProxyHealth>>,
     pub(in crate::broker) connections: tokio::sync::Mutex<Option<Cached<Option<Load>>>>,
     pub(in crate::broker) canary: tokio::sync::Mutex<Answers>,
     /// A container id, and the topics in which that container had no leftover records.

@@ -1,19 +1,17 @@
 //! The HTTP API. Health and version are public; cluster administration requires a token.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use rivven_broker_client::access::Direction;
-use rivven_contract::disk;
-use rivven_fsm::cluster::AbortedRanges;
+use rivven_contract::backup::Progress;
+use rivven_contract::proxy::ProxyHealth;
+use rivven_contract::worker::WorkerHealth;
 use rivven_fsm::retention::Millis;
 use rivven_protocol::MAX_NAME_LEN;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::worker::WorkerHealth;
 use crate::broker::calls::access::BrokerAddress;
 use crate::broker::calls::caller::Caller;
 use crate::broker::error::Error;
@@ -49,72 +47,28 @@ struct HealthBody {
     proxy: Option<ProxyHealth>,
 }
 
-/// What the proxy adds to the broker's health.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct ProxyHealth {
-    pub transactions: bool,
-    pub aborted_ranges: Option<AbortedRanges>,
-    pub losses: Vec<String>,
-    /// The id of each loss, in the same order. An older proxy sends none.
-    pub loss_ids: Vec<String>,
-    /// A client address that has recently lost a connection to `maxConnectionsPerIp`.
-    pub limited_address: Option<std::net::IpAddr>,
-    /// The logins that a quota has recently delayed.
-    pub limited_logins: BTreeMap<String, BTreeSet<Direction>>,
-    /// The proxy wants to know which topics have a `RivvenTopic`.
-    pub takes_managed_topics: bool,
-    /// `None`: the proxy does not guard the disk.
-    pub disk: Option<DiskHealth>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct DiskHealth {
-    pub full: bool,
-    pub io_error: Option<String>,
-    /// `None`: the file system reports no size.
-    pub usage: Option<DiskUsage>,
-    pub contents: Option<disk::Contents>,
-    pub compaction: Option<disk::Compaction>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[allow(clippy::struct_field_names, reason = "as the proxy names them")]
-pub(crate) struct DiskUsage {
-    pub used_bytes: u64,
-    pub available_bytes: u64,
-    /// `None`: the proxy is older, and counts preallocated space as used.
-    pub preallocated_bytes: Option<u64>,
-    /// What clients can write before the proxy refuses records.
-    pub writable_bytes: Option<u64>,
-}
-
-impl ProxyHealth {
-    fn sanitized(mut self) -> Self {
-        self.losses = self
-            .losses
-            .iter()
-            .take(MAX_LOSSES)
-            .map(|it| one_line(it))
-            .collect();
-        if let Some(disk) = &mut self.disk {
-            disk.io_error = disk.io_error.as_deref().map(one_line);
-            let largest = disk.contents.iter_mut().flat_map(|it| &mut it.largest);
-            let limited = disk.compaction.iter_mut().flat_map(|it| &mut it.limited);
-            for topic in largest
-                .map(|it| &mut it.topic)
-                .chain(limited.map(|it| &mut it.topic))
-            {
-                *topic = one_line(topic);
-            }
+fn sanitized(mut health: ProxyHealth) -> ProxyHealth {
+    health.losses = health
+        .losses
+        .iter()
+        .take(MAX_LOSSES)
+        .map(|it| one_line(it))
+        .collect();
+    if let Some(disk) = &mut health.disk {
+        disk.io_error = disk.io_error.as_deref().map(one_line);
+        let largest = disk.contents.iter_mut().flat_map(|it| &mut it.largest);
+        let limited = disk.compaction.iter_mut().flat_map(|it| &mut it.limited);
+        for topic in largest
+            .map(|it| &mut it.topic)
+            .chain(limited.map(|it| &mut it.topic))
+        {
+            *topic = one_line(topic);
         }
-        if let Some(ranges) = &mut self.aborted_ranges {
-            ranges.topic = ranges.topic.as_deref().map(one_line);
-        }
-        self
     }
+    if let Some(ranges) = &mut health.aborted_ranges {
+        ranges.topic = ranges.topic.as_deref().map(one_line);
+    }
+    health
 }
 
 /// With the dashboard on, any unknown path returns 200 with HTML (observed on 0.0.22), so the body
@@ -129,7 +83,7 @@ pub(in crate::broker) async fn health(
         ok: answer.status == StatusCode::OK && body.status == "healthy",
         node_id: one_line(&body.node_id_str),
         leader: body.is_leader,
-        proxy: body.proxy.map(ProxyHealth::sanitized),
+        proxy: body.proxy.map(sanitized),
     })
 }
 
@@ -150,10 +104,6 @@ pub(in crate::broker) async fn progress(
     caller: &Caller,
     address: &BrokerAddress,
 ) -> Result<u8, Error> {
-    #[derive(Deserialize)]
-    struct Progress {
-        percent: u8,
-    }
     let answer = Call::get("/").to(caller, address).await?.success()?;
     Ok(answer.json::<Progress>()?.percent.min(100))
 }

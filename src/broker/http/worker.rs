@@ -15,9 +15,11 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
 use rivven_broker_client::redact::without_logins;
+use rivven_contract::worker::{
+    ConnectorHealth, CopyProgress, StaleTable, State, Verified, WorkerHealth,
+};
 use rivven_fsm::connect::{Answer, Connector, Report, Role, StaleTables};
 use rivven_fsm::facts::Pod;
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::broker::error::Error;
@@ -37,95 +39,25 @@ const MAX_CONNECTORS: usize = 1000;
 const MAX_STALE_TABLES: usize = 20;
 const MAX_WARNINGS: usize = 4;
 
-/// The body of `/health`.
-#[derive(Debug, Deserialize)]
-pub(in crate::broker) struct WorkerHealth {
-    sources: Vec<ConnectorHealth>,
-    sinks: Vec<ConnectorHealth>,
-    uptime_secs: Option<u64>,
+fn copy(connector: &ConnectorHealth) -> Option<CopyProgress> {
+    connector.copy.as_ref().map(|copy| CopyProgress {
+        table: one_line(&copy.table),
+        waiting_for: copy.waiting_for.as_deref().map(words),
+        ..*copy
+    })
 }
 
-#[derive(Debug, Deserialize)]
-struct ConnectorHealth {
-    name: String,
-    errors_count: u64,
-    last_error: Option<String>,
-    #[serde(default)]
-    status: String,
-    events_processed: Option<u64>,
-    dead_letters: Option<u64>,
-    lag: Option<u64>,
-    retained_wal_bytes: Option<u64>,
-    changes_missing: Option<String>,
-    copy: Option<ReportedCopy>,
-    #[serde(default)]
-    stale_tables: Vec<ReportedTable>,
-    #[serde(default)]
-    warnings: Vec<ReportedWarning>,
-    verify: Option<Comparison>,
-}
-
-#[derive(Debug, Deserialize)]
-struct ReportedWarning {
-    message: String,
-}
-
-/// The last scheduled comparison of a source's tables with their topics.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub(crate) struct Comparison {
-    pub verdict: Verdict,
-    pub message: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Verdict {
-    Equal,
-    Differs,
-    #[serde(other)]
-    Unknown,
-}
-
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub(crate) struct ReportedCopy {
-    pub table: String,
-    pub rows: u64,
-    pub estimated_rows: Option<u64>,
-    pub tables_left: u64,
-    pub waiting_for: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub(crate) struct ReportedTable {
-    pub table: String,
-    pub cause: String,
-}
-
-impl WorkerHealth {
-    fn has_unhealthy_connector(&self) -> bool {
-        let mut connectors = self.sources.iter().chain(&self.sinks);
-        connectors.any(|it| it.status == "unhealthy")
-    }
-}
-
-impl ConnectorHealth {
-    fn copy(&self) -> Option<ReportedCopy> {
-        self.copy.as_ref().map(|copy| ReportedCopy {
-            table: one_line(&copy.table),
-            waiting_for: copy.waiting_for.as_deref().map(words),
-            ..*copy
-        })
-    }
-
-    fn stale_tables(&self) -> Option<Vec<ReportedTable>> {
-        let listed = self.stale_tables.iter().take(MAX_STALE_TABLES);
-        let listed = listed.map(|stale| ReportedTable {
-            table: one_line(&stale.table),
-            cause: words(&stale.cause),
-        });
-        StaleTables::is_conclusive(self.stale_tables.len(), self.status == "running")
-            .then(|| listed.collect())
-    }
+fn stale_tables(connector: &ConnectorHealth) -> Option<Vec<StaleTable>> {
+    let listed = connector.stale_tables.iter().take(MAX_STALE_TABLES);
+    let listed = listed.map(|stale| StaleTable {
+        table: one_line(&stale.table),
+        cause: words(&stale.cause),
+    });
+    StaleTables::is_conclusive(
+        connector.stale_tables.len(),
+        connector.status == State::Running,
+    )
+    .then(|| listed.collect())
 }
 
 /// Drivers quote the URL that they cannot reach.
@@ -145,11 +77,11 @@ pub(crate) struct ConnectorStats {
     pub changes_missing: bool,
     /// When its count of errors was last seen to change.
     pub last_error_at: Option<Instant>,
-    pub copy: Option<ReportedCopy>,
+    pub copy: Option<CopyProgress>,
     /// `None`: the source may not know them yet.
-    pub stale_tables: Option<Vec<ReportedTable>>,
+    pub stale_tables: Option<Vec<StaleTable>>,
     pub warnings: Vec<String>,
-    pub comparison: Option<Comparison>,
+    pub comparison: Option<Verified>,
 }
 
 type Stats = BTreeMap<Connector, ConnectorStats>;
@@ -253,7 +185,8 @@ impl Workers {
             }
             Ok(health) => {
                 stats = stats_since(&health, last.as_ref());
-                let reconnects = health.has_unhealthy_connector()
+                let mut connectors = health.sources.iter().chain(&health.sinks);
+                let reconnects = connectors.any(|it| it.status == State::Unhealthy)
                     && broker_changed_at.is_some_and(|at| at.elapsed() < RECONNECTS_WITHIN);
                 let reports = reports(health, &mut failed);
                 for (id, stats) in &mut stats {
@@ -306,7 +239,7 @@ fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats 
         // The released worker stays in this state, and counts nothing.
         let records = connector
             .events_processed
-            .filter(|_| connector.status != "starting");
+            .filter(|_| connector.status != State::Starting);
         let records_per_second = last.and_then(|(at, stats)| {
             let added = records?.checked_sub(stats.get(&id)?.records?)?;
             Some(added.div_ceil(at.elapsed().as_secs().max(1)))
@@ -321,15 +254,15 @@ fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats 
                 retained_wal_bytes: connector.retained_wal_bytes,
                 changes_missing: connector.changes_missing.is_some(),
                 last_error_at: None,
-                copy: connector.copy(),
-                stale_tables: connector.stale_tables(),
+                copy: copy(connector),
+                stale_tables: stale_tables(connector),
                 warnings: connector
                     .warnings
                     .iter()
                     .take(MAX_WARNINGS)
                     .map(|it| words(&it.message))
                     .collect(),
-                comparison: connector.verify.as_ref().map(|it| Comparison {
+                comparison: connector.verify.as_ref().map(|it| Verified {
                     message: words(&it.message),
                     ..*it
                 }),
@@ -371,10 +304,10 @@ fn reports(
                 (last.count, last.changed_at) = (errors, Instant::now());
             }
             last.is_baseline = true;
-            let failing = match connector.status.as_str() {
-                "failed" | "unhealthy" => true,
+            let failing = match connector.status {
+                State::Failed | State::Unhealthy => true,
                 // A connector that fails again and again also runs in between.
-                "running" => has_failed_again,
+                State::Running => has_failed_again,
                 _ => errors > 0 && last.changed_at.elapsed() < FAILURE_WINDOW,
             };
             // The worker's error has the command too, but redaction could garble it.
@@ -432,7 +365,7 @@ mod tests {
         let workers = Workers::default();
         let rate = async |container_id: &str, records| {
             let mut health = health(0, 9);
-            health.sources[0].status = "running".to_owned();
+            health.sources[0].status = State::Running;
             health.sources[0].events_processed = Some(records);
             tokio::time::advance(TTL).await;
             workers

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use rivven_contract::proxy::ProxyHealth;
 use rivven_fsm::cluster::Partitions;
 use rivven_fsm::facts::{Answer, Membership};
 use tokio::time::Instant;
@@ -96,7 +97,7 @@ impl Brokers {
     }
 
     /// Returns what the proxy reported at the last health check.
-    pub(crate) fn proxy_health(&self, address: &BrokerAddress) -> Option<admin::ProxyHealth> {
+    pub(crate) fn proxy_health(&self, address: &BrokerAddress) -> Option<ProxyHealth> {
         self.known(address).proxy.lock().clone()
     }
 

@@ -1,7 +1,7 @@
 //! Status reports that are read over HTTP.
 
-use chrono::{DateTime, Utc};
-use serde::Deserialize;
+use rivven_contract::backup::FollowerStatus;
+use rivven_contract::proxy::ProxyStatus;
 use serde::de::DeserializeOwned;
 
 use crate::broker::cache::brokers::{Brokers, Load};
@@ -13,23 +13,6 @@ use crate::broker::remembered::{Cached, of};
 use crate::broker::text::one_line;
 use crate::broker::token::Token;
 
-/// The response of `rivven-proxy`.
-#[derive(Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ProxyStatus {
-    /// Changes whenever a mounted file does.
-    pub files: String,
-    /// The reason why the mounted files are not in use.
-    pub error: Option<String>,
-    /// When the served certificate expires. Older proxies do not say.
-    pub expires: Option<DateTime<Utc>>,
-    /// The proxy accepts a certificate without the broker's internal name. Older ones do not.
-    #[serde(default)]
-    pub public_names: bool,
-    /// The policy in force, if the proxy checks logins.
-    pub access: Option<rivven_broker_client::access::Status>,
-}
-
 pub(crate) async fn proxy_status(
     brokers: &Brokers,
     address: &BrokerAddress,
@@ -40,24 +23,6 @@ pub(crate) async fn proxy_status(
         error: status.error.as_deref().map(one_line),
         ..status
     })
-}
-
-/// The response of `rivven-backup follow`.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct FollowerStatus {
-    pub recoverable_until: Option<DateTime<Utc>>,
-    pub behind_seconds: u32,
-    pub held_back: Option<String>,
-    pub error: Option<String>,
-    pub diverged: Option<String>,
-    pub loss_times: Option<rivven_fsm::backup::LossTimes>,
-    pub noticed_times: Option<rivven_fsm::backup::LossTimes>,
-    pub owner: Option<rivven_fsm::backup::Owner>,
-    pub saving_since: Option<DateTime<Utc>>,
-    pub missed: Option<rivven_fsm::backup::Missed>,
-    pub left_out: Option<String>,
-    pub superseded: Option<String>,
 }
 
 pub(crate) async fn follower_status(

@@ -1,8 +1,7 @@
 //! Observes the disk of a single broker through its proxy.
 
 use kube::ResourceExt;
-use rivven_contract::disk::{Cause, Compaction, Contents, Limited, TopicSize};
-use rivven_fsm::cluster::{self as fsm, GuardedDisk};
+use rivven_fsm::cluster::GuardedDisk;
 use rivven_fsm::facts::{self, Figures, Usage};
 
 use super::cluster::LiveCluster;
@@ -53,10 +52,8 @@ pub(crate) fn observe(
                 percent: facts::percent(used, capacity, reported_percent(live)),
             }
         });
-        disk.contents = contents(
-            reported.contents.unwrap_or_default(),
-            reported.compaction.unwrap_or_default(),
-        );
+        disk.contents = reported.contents.unwrap_or_default();
+        disk.compaction_limits = reported.compaction.unwrap_or_default().limited;
         if let (Some(claim), Some(figures)) = (&mut broker.claim, disk.figures) {
             disk.is_shared = claim.shares_file_system(figures.capacity);
             let is_corrected = reported
@@ -90,41 +87,5 @@ fn add_usage(claim: &mut facts::Claim, figures: Figures, is_shared: bool, is_cor
             "it shares its file system, so it does not grow automatically".clone_into(why);
         }
         usage => *usage = Usage::Known(figures),
-    }
-}
-
-fn contents(files: Contents, compaction: Compaction) -> fsm::Contents {
-    fsm::Contents {
-        restart_makes_room: files.restart_makes_room,
-        largest: files.largest.into_iter().map(topic_files).collect(),
-        compaction_limits: compaction
-            .limited
-            .into_iter()
-            .map(compaction_limit)
-            .collect(),
-    }
-}
-
-fn topic_files(reported: TopicSize) -> fsm::TopicFiles {
-    fsm::TopicFiles {
-        topic: reported.topic,
-        bytes: reported.bytes,
-        closed_bytes: reported.closed_bytes,
-        closable_bytes: reported.closable_bytes,
-        is_compacted: reported.compacted,
-        is_deleted: reported.deleted,
-    }
-}
-
-fn compaction_limit(reported: Limited) -> fsm::CompactionLimit {
-    fsm::CompactionLimit {
-        topic: reported.topic,
-        is_withheld: reported.withheld,
-        need: match reported.cause {
-            Cause::AbandonedCopy => fsm::CompactionNeed::Restart,
-            Cause::Memory => fsm::CompactionNeed::Memory(reported.needed_memory_bytes),
-            Cause::Space => fsm::CompactionNeed::Space(reported.needed_free_bytes),
-            Cause::Unknown => fsm::CompactionNeed::Unknown,
-        },
     }
 }

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_contract::versions::{NEWEST, is_tested};
+use rivven_contract::volume_check::{Files, Summary};
 use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{OpenFiles, VolumeCheck};
@@ -22,7 +24,7 @@ use crate::k8s::redact::sanitize;
 use crate::k8s::{metadata, object, pod};
 use crate::names;
 use crate::shared::brokers::broker_pod;
-use crate::shared::volume_check::{self, CheckResult, Files};
+use crate::shared::volume_check;
 
 /// The accepted spec, and the pod that runs it.
 pub(crate) struct Protection<'a> {
@@ -30,20 +32,21 @@ pub(crate) struct Protection<'a> {
     accepted: Option<Revision>,
     /// `None` also for clustered brokers, which need no protection.
     pod: Option<Arc<Pod>>,
-    result: CheckResult,
+    result: Summary,
+    checked_at: DateTime<Utc>,
 }
 
 impl<'a> Protection<'a> {
     pub(crate) fn of(basis: &'a Basis<'a>, live_set: Option<&Value>) -> Self {
         let pod = broker_pod(&basis.observer.caches, basis.live.key, 0);
         let pod = pod.filter(|_| !basis.spec.capabilities.clustering);
+        let checked = pod.as_deref().and_then(volume_check::result);
+        let (result, checked_at) = checked.unwrap_or_default();
         Self {
             basis,
             accepted: live_set.and_then(|it| history::read(&object::metadata(it)).accepted),
-            result: pod
-                .as_deref()
-                .and_then(volume_check::result)
-                .unwrap_or_default(),
+            result,
+            checked_at,
             pod,
         }
     }
@@ -51,7 +54,7 @@ impl<'a> Protection<'a> {
     pub(crate) fn volume_check(&self) -> VolumeCheck {
         let (result, live) = (&self.result, self.basis.live);
         // The time makes a second repair of the same kind a new Event.
-        let at = result.at.format("%Y-%m-%d %H:%M:%S UTC");
+        let at = self.checked_at.format("%Y-%m-%d %H:%M:%S UTC");
         let repair = |what: &String| format!("the check at {at}: {}", sanitize(what, &[]));
         let failure = |why: &String| {
             format!(
@@ -207,7 +210,7 @@ fn open_files(
         limit: counted.map(|it| it.limit),
         segments: counted.map_or(0, |it| it.segments).max(when_full),
         connections: load.connections,
-        closed: counted.and_then(Files::describe_closed),
+        closed: counted.and_then(volume_check::describe_closed),
         not_raised: if !accepted
             .with_generation(Generation::NEWEST)
             .needs()

@@ -1,10 +1,10 @@
 //! Observes the topics of a single broker: from its proxy, or else from their objects.
 
 use kube::ResourceExt;
+use rivven_contract::proxy::ProxyHealth;
 
 use super::basis::Basis;
 use crate::annotations::{self, Annotations};
-use crate::broker::ProxyHealth;
 use crate::shared::brokers::broker_pod;
 use crate::shared::topic_owner::is_claimed_on;
 

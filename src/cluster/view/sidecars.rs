@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use rivven_contract::proxy::ProxyHealth;
 use rivven_fsm::cluster::{ProxyReport, Sidecars};
 
 use crate::api::RivvenCluster;
-use crate::broker::{BrokerAddress, Load, ProxyHealth, Token};
+use crate::broker::{BrokerAddress, Load, Token};
 use crate::cluster::losses::{self, Loss};
 use crate::cluster::observe::basis::Basis;
 use crate::cluster::observe::protection::Protection;

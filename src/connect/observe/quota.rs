@@ -27,7 +27,7 @@ pub(super) fn warnings(
     let delayed = observer
         .brokers
         .proxy_health(broker)?
-        .limited_logins
+        .limited_logins?
         .remove(&connect.login())?;
     let warnings = view.reports.stats.keys().filter_map(|connector| {
         let direction = match connector.role {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use rivven_contract::shell;
+use rivven_contract::worker::{self, Verdict};
 use rivven_fsm::connect::{Connector, Role, StaleTables};
 
 use super::view::{Reports, enabled_connectors};
 use crate::api::RivvenConnect;
 use crate::api::connect::{ConnectorType, StaleTable};
-use crate::broker::{ConnectorStats, ReportedTable, Verdict};
+use crate::broker::ConnectorStats;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::redact::sanitize;
 
@@ -51,7 +52,7 @@ pub(super) fn stale(
             all.find(|it| (it.type_ == ConnectorType::Source) == is_source && it.name == id.name)?;
         Some(&found.stale_tables)
     };
-    let table = |stale: &ReportedTable| StaleTable {
+    let table = |stale: &worker::StaleTable| StaleTable {
         table: stale.table.clone(),
         cause: stale.cause.clone(),
     };

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivven_contract::worker::ValidationErrors;
 use rivven_fsm::connect::choice::{Refusals, Verdict};
 use rivven_fsm::connect::{Connector, Role, Unvalidated};
 use rivven_fsm::facts::Presence;
 use rivven_fsm::status::{Cause, Reason};
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::accepted::Entry;
@@ -28,24 +28,12 @@ use crate::k8s::{container, object, pod};
 use crate::names;
 use crate::shared::pod_check;
 
-/// The termination message of the Job's pod: the errors of the invalid connectors, or one of the whole file.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Errors {
-    sources: BTreeMap<String, String>,
-    sinks: BTreeMap<String, String>,
-    error: Option<String>,
-}
-
-impl Errors {
-    fn of(&self, id: &Connector) -> Option<&String> {
-        let errors = if id.role == Role::Source {
-            &self.sources
-        } else {
-            &self.sinks
-        };
-        errors.get(&id.name).or(self.error.as_ref())
-    }
+fn error_of<'a>(errors: &'a ValidationErrors, id: &Connector) -> Option<&'a String> {
+    let by_name = match id.role {
+        Role::Source => &errors.sources,
+        Role::Sink => &errors.sinks,
+    };
+    by_name.get(&id.name).or(errors.error.as_ref())
 }
 
 /// The Job that validates changed connectors.
@@ -104,7 +92,7 @@ pub(super) async fn verdict(
             .filter_map(|id| {
                 Some((
                     id.clone(),
-                    redacted(Reason::ConnectorRefused, errors.of(id)?),
+                    redacted(Reason::ConnectorRefused, error_of(&errors, id)?),
                 ))
             })
             .collect()),
@@ -156,7 +144,7 @@ async fn desired_job(
     Ok(file.and_then(|file| job(key, spec, &bare_template(key, spec), &file.text, variables)))
 }
 
-fn result(scope: &Scope<'_>, namespace: &str, job: &str) -> Option<Errors> {
+fn result(scope: &Scope<'_>, namespace: &str, job: &str) -> Option<ValidationErrors> {
     let pods = pods_of_jobs(&scope.observer.caches, namespace, &[job].into());
     pods.iter().find_map(|pod| {
         let Attempt::Succeeded(end) = outcome(pod) else {
@@ -164,12 +152,14 @@ fn result(scope: &Scope<'_>, namespace: &str, job: &str) -> Option<Errors> {
         };
         let message = end.message.as_deref().unwrap_or_default();
         if message.is_empty() {
-            return Some(Errors::default());
+            return Some(ValidationErrors::default());
         }
         // The kubelet cuts the messages of a pod with many containers, and only errors are that long.
-        Some(serde_json::from_str(message).unwrap_or_else(|_| Errors {
-            error: Some(format!("the worker's validation has reported: {message}")),
-            ..Errors::default()
-        }))
+        Some(
+            serde_json::from_str(message).unwrap_or_else(|_| ValidationErrors {
+                error: Some(format!("the worker's validation has reported: {message}")),
+                ..ValidationErrors::default()
+            }),
+        )
     })
 }

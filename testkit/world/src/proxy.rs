@@ -5,10 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
-use rivven_broker_client::access::{Mode, Policy, Usage, hash};
+use rivven_broker_client::access::{LimitedLogins, Mode, Policy, Status, Usage, hash};
+use rivven_contract::disk::{Compaction, DiskHealth, DiskUsage};
+use rivven_contract::proxy::ProxyHealth;
 use rivven_operator::api::quantity::bytes;
 use rivven_protocol::{Request, Response};
 use rivven_sim::Sim;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -89,6 +92,10 @@ fn cluster_of(pod: &Value) -> (&str, &str) {
     (metadata["namespace"].as_str().unwrap(), name.unwrap_or("x"))
 }
 
+fn typed<T: DeserializeOwned>(given: Value) -> T {
+    serde_json::from_value(given).unwrap()
+}
+
 pub fn decoded(base64: &Value) -> Option<Vec<u8>> {
     let bytes: ByteString = serde_json::from_value(base64.clone()).ok()?;
     Some(bytes.0)
@@ -148,53 +155,75 @@ impl Proxy {
     }
 
     /// Adds the disk to the proxy's part of `/health`, if the proxy of this pod guards it and the test has set none.
-    pub fn health(&self, sim: &Sim, pod: &Value, mut report: Value) -> Value {
+    pub fn health(&self, sim: &Sim, pod: &Value, report: Value) -> Value {
         if pod["metadata"]["annotations"]["rivven.io/disk-guard"].is_null()
             || report["disk"].is_object()
         {
             return report;
         }
-        report["takesManagedTopics"] = json!(!*self.is_old.lock().unwrap());
-        report["limitedLogins"] = json!(*self.limited_logins.lock().unwrap());
-        report["disk"] = json!({ "ioError": self.io_error(pod) });
+        let given: Option<ProxyHealth> = typed(report);
+        json!(ProxyHealth {
+            takes_managed_topics: !*self.is_old.lock().unwrap(),
+            limited_logins: Some(self.limited_logins()),
+            disk: Some(self.disk_health(sim, pod)),
+            ..given.unwrap_or_default()
+        })
+    }
+
+    fn limited_logins(&self) -> LimitedLogins {
+        typed(json!(*self.limited_logins.lock().unwrap()))
+    }
+
+    fn disk_health(&self, sim: &Sim, pod: &Value) -> DiskHealth {
+        const RESERVE: u64 = 64 << 20;
+        let io_error = self.io_error(pod).map(str::to_owned);
         let disk = self.disk.lock().unwrap();
         let is_current = !pod["metadata"]["annotations"]["rivven.io/compaction-guard"].is_null();
-        if is_current {
-            report["disk"]["contents"] = disk.contents.clone();
-            report["disk"]["compaction"] =
-                json!({ "memoryLimitBytes": 128 << 20, "limited": disk.limited });
-        }
-        if let Some(used) = disk.used {
+        let usage = disk.used.map(|used| {
             let claim = sim
                 .get("persistentvolumeclaims", "default", "data-rivven-x-0")
                 .unwrap();
             let own = sim.volume_size(&claim).as_deref().and_then(bytes);
             let available = disk.shared.or(own).unwrap().saturating_sub(used);
-            report["disk"]["full"] = json!(available < 64 << 20);
-            report["disk"]["usage"] = json!({ "usedBytes": used, "availableBytes": available });
-            if is_current {
-                report["disk"]["usage"]["preallocatedBytes"] = json!(0);
-                report["disk"]["usage"]["writableBytes"] =
-                    json!(available.saturating_sub(64 << 20));
+            DiskUsage {
+                used_bytes: used,
+                available_bytes: available,
+                preallocated_bytes: is_current.then_some(0),
+                writable_bytes: is_current.then(|| available.saturating_sub(RESERVE)),
+                ..DiskUsage::default()
             }
+        });
+        DiskHealth {
+            full: usage.is_some_and(|it| it.available_bytes < RESERVE),
+            io_error,
+            usage,
+            contents: is_current.then(|| typed(disk.contents.clone())).flatten(),
+            compaction: is_current.then(|| Compaction {
+                memory_limit_bytes: Some(128 << 20),
+                limited: typed(json!(disk.limited)),
+            }),
+            ..DiskHealth::default()
         }
-        report
     }
 
     /// Returns the answer of `/proxy/status`.
     pub fn status(&self, sim: &Sim, pod: &Value) -> Option<String> {
         let mut status = self.tls.status(sim, pod);
         if let Some((policy, hash)) = self.policy_of(sim, cluster_of(pod)) {
-            let status = status.get_or_insert_with(|| json!({ "files": "" }));
             let is_current = !*self.is_old.lock().unwrap();
-            let audits_rules = policy.audit_rules && is_current;
-            status["access"] = json!({ "policy": hash, "mode": policy.mode, "auditRules": audits_rules, "quotas": is_current });
+            let access = status.get_or_insert_default().access.insert(Status {
+                policy: Some(hash),
+                mode: policy.mode,
+                audit_rules: policy.audit_rules && is_current,
+                quotas: is_current,
+                ..Status::default()
+            });
             if is_current {
-                status["access"]["guests"] = json!(self.usage(&policy));
-                status["access"]["limitedLogins"] = json!(*self.limited_logins.lock().unwrap());
+                access.guests = Some(self.usage(&policy));
+                access.limited_logins = self.limited_logins();
             }
         }
-        status.as_ref().map(Value::to_string)
+        status.map(|it| json!(it).to_string())
     }
 
     fn usage(&self, policy: &Policy) -> BTreeMap<String, Usage> {

@@ -85,12 +85,11 @@ pub(super) async fn losses(archive: &Archive, protected: &[String]) -> Result<St
 pub(super) fn missed(missed: Option<&Summary>) -> String {
     let open = missed.filter(|missed| missed.records > 0);
     open.map_or_else(String::new, |missed| {
-        let id = shell::word(missed.id.as_deref().unwrap_or_default());
-        let report = missed.report();
+        let id = shell::word(&missed.id);
         format!(
             "\nMISSED: {}; {}, then annotate the RivvenBackup rivven.io/confirm-gaps={id} (without the operator: `rivven-backup confirm-loss --source URL --gap {id}`)",
-            report.describe_with_cause(),
-            if report.damaged.is_empty() {
+            missed.describe_with_cause(),
+            if missed.damaged.is_empty() {
                 "back up more often or keep records longer"
             } else {
                 "put intact copies back if you have any"

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
+use rivven_contract::backup::{Lost, RestoredRecords, RestoredVolume};
 use rivven_contract::checkpoint::is_checkpoint;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::args::{Cli, CompareArgs, RestoreArgs};
 use super::output::Printer;
@@ -18,7 +19,7 @@ use crate::archive::superseded::Superseded;
 use crate::archive::{Archive, Damaged};
 use crate::broker::Broker;
 use crate::broker::access::Access;
-use crate::failure::{Blocked, short_list};
+use crate::failure::{Blocked, short_list_of_any};
 use crate::format::point::rfc3339;
 use crate::format::selection::Selection;
 use crate::format::topics::{Chosen, choose};
@@ -27,7 +28,7 @@ use crate::restore::damage::{Attempt, Restart};
 use crate::restore::deleted;
 use crate::restore::missed;
 use crate::restore::publish::{self, Occupied, Published};
-use crate::restore::rebuild::{self, Lost};
+use crate::restore::rebuild;
 use crate::restore::unconfirmed;
 use crate::restore::volume::{Restored, Volume};
 use crate::state::{Moment, Restorable};
@@ -85,13 +86,6 @@ struct Written {
     left_out: Vec<String>,
 }
 
-fn with_missed(mut result: Value, missed: Option<&Summary>) -> Value {
-    if let Some(missed) = missed {
-        result["missed"] = json!(missed);
-    }
-    result
-}
-
 struct Run<'a> {
     cli: &'a Cli,
     args: &'a RestoreArgs,
@@ -127,10 +121,7 @@ impl Run<'_> {
     fn extent(&self, until: &str, missed: Option<&Summary>) -> String {
         match (self.args.superseded, missed) {
             (Some(generation), _) => format!("the late uploads of generation {generation}"),
-            (_, Some(missed)) => format!(
-                "the records until {until}, EXCEPT {}",
-                missed.report().describe()
-            ),
+            (_, Some(missed)) => format!("the records until {until}, EXCEPT {}", missed.describe()),
             _ => format!("all records of the restored topics until {until}"),
         }
     }
@@ -229,13 +220,18 @@ impl Run<'_> {
                 json!(config)
             )?;
         }
-        let mut brief = json!({ "point": name, "records": records, "until": until });
         if !left_out.is_empty() {
             write!(text, "\nNOT RESTORED: {}", left_out.join(", "))?;
-            brief["leftOut"] = json!(short_list(left_out.iter()));
         }
         self.printer.result(&written, &text)?;
-        self.printer.brief(&with_missed(brief, missed.as_ref()))
+        self.printer.brief(&json!(RestoredVolume {
+            point: name.clone(),
+            records,
+            until: until.parse().ok(),
+            missed: missed.clone(),
+            left_out: short_list_of_any(left_out),
+            ..RestoredVolume::default()
+        }))
     }
 
     async fn rebuild(&self, folder: &Path) -> Result<()> {
@@ -274,7 +270,7 @@ impl Run<'_> {
             write!(text, "\nNOT REBUILT: {}", rebuilt.left_out.join(", "))?;
         }
         self.printer.result(&rebuilt, &text)?;
-        self.printer.brief(&rebuilt.brief())
+        self.printer.brief(&json!(rebuilt.brief()))
     }
 
     async fn load_to_publish(&self, moment: Moment<'_>) -> Result<(Restorable, Chosen)> {
@@ -394,15 +390,18 @@ impl Run<'_> {
         text += "Timestamps are new, and headers are lost: the broker's protocol cannot carry them";
         let mut result = json!(published);
         result["until"] = json!(rfc3339(until));
-        printer.result(&with_missed(result, missed.as_ref()), &text)?;
+        if let Some(missed) = &missed {
+            result["missed"] = json!(missed);
+        }
+        printer.result(&result, &text)?;
         let sum = |of: fn(&publish::Count) -> u64| published.topics.values().map(of).sum::<u64>();
-        let brief = json!({
-            "written": sum(|count| count.written),
-            "there": sum(|count| count.there),
-            "headersLost": sum(|count| count.headers_lost),
-            "deleted": sum(|count| count.deleted),
-        });
-        printer.brief(&with_missed(brief, missed.as_ref()))
+        printer.brief(&json!(RestoredRecords {
+            written: sum(|count| count.written),
+            there: sum(|count| count.there),
+            headers_lost: sum(|count| count.headers_lost),
+            deleted: Some(sum(|count| count.deleted)),
+            missed,
+        }))
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
 use futures::FutureExt;
-use rivven_contract::backup::ReadBack;
+use rivven_contract::backup::{ReadBack, Saved, Shortfalls};
+use serde::Serialize;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -22,7 +23,7 @@ use crate::format::selection::Selection;
 use crate::maintain::compact::compact;
 use crate::maintain::prune::{Pruner, is_full};
 use crate::progress;
-use crate::save::create::{self, Options, Outcome};
+use crate::save::create::{self, Created, Options, Outcome};
 use crate::save::follow::{self, Follower, Settings, Status};
 use crate::save::{leftovers, repair};
 use crate::state::loss::{self, MOST_REPORTED};
@@ -71,7 +72,7 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
     if outcome.created.errors.is_empty() {
         read_back = repair::check(connect, &options, &mut outcome).await;
     }
-    finish(cli, args, printer, outcome, &read_back).await
+    finish(cli, args, printer, outcome, read_back).await
 }
 
 /// Leaves out the restore points that are not protected yet: nobody has seen a loss that this run finds.
@@ -144,7 +145,7 @@ async fn finish(
     args: &CreateArgs,
     printer: &Printer,
     outcome: Outcome,
-    read_back: &ReadBack,
+    read_back: ReadBack,
 ) -> Result<()> {
     let Outcome {
         ref archive,
@@ -182,10 +183,11 @@ async fn finish(
     let open = unsaved.as_ref().map_or(0, |unsaved| unsaved.records);
     created.gaps = created.gaps.saturating_add(open);
     text += &missed(unsaved.as_ref());
-    let mut warnings = Vec::new();
-    if !incomplete.is_empty() {
-        warnings.push(("incomplete", "INCOMPLETE", failure::one_line(&incomplete)));
-    }
+    let mut shortfalls = Shortfalls {
+        incomplete: (!incomplete.is_empty()).then(|| failure::one_line(&incomplete)),
+        missed: unsaved,
+        ..Shortfalls::default()
+    };
     let backup = cli.identity.backup_name.as_deref();
     let pruned = if args.keep.is_given() {
         pruner(cli, args, archive)
@@ -197,59 +199,73 @@ async fn finish(
     };
     match pruned {
         Ok(pruned) => created.pruned = pruned,
-        Err(error) => warnings.push(("notPruned", "NOT PRUNED", failure::describe(&error))),
+        Err(error) => shortfalls.not_pruned = Some(failure::describe(&error)),
     }
-    if let Some(late) = Superseded::report(archive).await? {
-        warnings.push(("superseded", "SUPERSEDED", late));
-    }
+    shortfalls.superseded = Superseded::report(archive).await?;
     if let Some(pruned) = &created.pruned {
         write!(text, "\n{}", deleted(pruned))?;
     }
-    let (mut result, mut brief) = (json!(created), created.brief());
-    for (field, label, message) in warnings {
-        write!(text, "\n{label}: {message}")?;
-        (result[field], brief[field]) = (json!(message), json!(message));
+    for (label, warning) in [
+        ("INCOMPLETE", &shortfalls.incomplete),
+        ("NOT PRUNED", &shortfalls.not_pruned),
+        ("SUPERSEDED", &shortfalls.superseded),
+    ] {
+        text.extend(warning.iter().map(|it| format!("\n{label}: {it}")));
     }
-    for line in read_back.describe() {
-        write!(text, "\n{line}")?;
-    }
-    (result["readBack"], brief["readBack"]) = (json!(read_back), json!(read_back));
-    if let Some(until) = manifest.notes.held_since.map(rfc3339) {
+    text.extend(read_back.describe().map(|line| format!("\n{line}")));
+    shortfalls.read_back = Some(read_back);
+    let until = manifest.notes.held_since;
+    if let Some(until) = until.map(rfc3339) {
         write!(
             text,
             "\nan open transaction holds back newer records, so it is complete only until {until}"
         )?;
-        (result["until"], brief["until"]) = (json!(until), json!(until));
-    }
-    if let Some(unsaved) = unsaved {
-        (result["missed"], brief["missed"]) = (json!(unsaved), json!(unsaved));
-    }
-    if !left_out.is_empty() {
-        write!(text, "\nnot selected: {}", left_out.join(", "))?;
-        brief["leftOut"] = json!(failure::short_list(left_out.iter()));
-        result["leftOut"] = json!(left_out);
     }
     let protected = loss::protected(archive).await?;
     if !protected.is_empty() {
-        result["protected"] = json!(protected);
-        brief["protected"] = json!(protected[protected.len().saturating_sub(MOST_REPORTED)..]);
         let times = loss::times(archive, &protected).await?;
-        for (field, times) in [
-            ("lossTimes", times.loss_times),
-            ("noticedTimes", times.noticed_times),
-        ] {
-            (result[field], brief[field]) = (json!(times), json!(times));
-        }
+        (shortfalls.loss_times, shortfalls.noticed_times) = (times.loss_times, times.noticed_times);
     }
-    printer.result(&result, &(text + &losses(archive, &protected).await?))?;
-    printer.brief(&fit(brief))
+    let mut saved = Saved {
+        point: created.point.clone(),
+        until,
+        records: created.records,
+        bytes: created.bytes,
+        gaps: created.gaps,
+        protected,
+        shortfalls,
+    };
+    let mut result = json!(Printed {
+        created: &created,
+        saved: &saved
+    });
+    if !left_out.is_empty() {
+        write!(text, "\nnot selected: {}", left_out.join(", "))?;
+        result["leftOut"] = json!(left_out);
+    }
+    printer.result(&result, &(text + &losses(archive, &saved.protected).await?))?;
+
+    // A termination message has room only for a part of each list.
+    saved.shortfalls.left_out = failure::short_list_of_any(&left_out);
+    let surplus = saved.protected.len().saturating_sub(MOST_REPORTED);
+    saved.protected.drain(..surplus);
+    printer.brief(&fit(json!(saved)))
+}
+
+/// The result of `create --format json`. The fields that both parts have are equal.
+#[derive(Serialize)]
+struct Printed<'a> {
+    #[serde(flatten)]
+    created: &'a Created,
+    #[serde(flatten)]
+    saved: &'a Saved,
 }
 
 pub(super) async fn follow(cli: &Cli, args: &FollowArgs) -> Result<()> {
     let mut stop = signal(SignalKind::terminate())?;
     let (status, reported) = watch::channel(Status::new());
     if let Some(port) = cli.progress_port {
-        progress::serve(port, move || reported.borrow().json().to_string()).await;
+        progress::serve(port, move || json!(reported.borrow().now()).to_string()).await;
     }
     let settings = Settings {
         broker: args.save.broker.clone(),

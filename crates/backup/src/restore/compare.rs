@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use anyhow::{Result, bail, ensure};
 use chrono::{DateTime, Utc};
-use serde::Serialize;
+use rivven_contract::backup::Compared;
 
 use crate::broker::Broker;
 use crate::broker::live::{Live, is_compacted};
@@ -18,18 +18,6 @@ use crate::progress::Progress;
 /// A backup reads the ends of partitions one after the other, and a broker dates a record before it
 /// stores it. So a record may be this much older than the restored state, and rightly not be in it.
 const TOLERANCE_MS: i64 = 10_000;
-
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Compared {
-    pub topics: usize,
-    /// Records that are equal on both brokers.
-    pub records: u64,
-    /// Live records after the restored end.
-    pub newer: u64,
-    /// Keys of compacted topics that only the restored broker has.
-    pub extra_keys: usize,
-}
 
 /// Fails at the first difference. `until` is the time of the restored state; without it, that of the
 /// newest restored record.

@@ -6,7 +6,7 @@ use anyhow::{Result, bail, ensure};
 use rivven_contract::backup::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS};
 
 use crate::archive::Archive;
-use crate::archive::missed::Summary;
+use crate::archive::missed::summarize;
 use crate::failure::Blocked;
 use crate::format::point::sha256;
 use crate::state::Restorable;
@@ -70,7 +70,7 @@ impl Attempt<'_> {
         bail!(Blocked::UnconfirmedDamage(format!(
             "{} of the archive's files cannot be read. Put intact copies back, choose another time or point, or restore all other records with the annotation rivven.io/confirm-damage={id} (without the operator: --confirm-damage {id}); {EFFECTS_OF_GAPS}. {}",
             unreadable.paths.len(),
-            Summary::of(&unreadable.missed).damaged
+            summarize(&unreadable.missed).damaged
         )))
     }
 }

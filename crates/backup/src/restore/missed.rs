@@ -6,7 +6,7 @@ use std::ops::Range;
 use anyhow::Result;
 
 use crate::archive::Archive;
-use crate::archive::missed::{Findings, Missed, Summary, without_gaps};
+use crate::archive::missed::{Findings, Missed, Summary, summarize, without_gaps};
 use crate::format::point::rfc3339;
 use crate::state::Restorable;
 
@@ -83,7 +83,7 @@ pub(crate) async fn of_restore(
     each.await?;
     let unsaved: Vec<_> = by_partition.into_values().flatten().collect();
     let all = [&unsaved[..], &passed.missed].concat();
-    let mut summary = Summary::of(&all);
+    let mut summary = summarize(&all);
     if let Some(wanted) = state.wanted.filter(|_| !incomplete.is_empty()) {
         let times: Vec<_> = state
             .coverage

@@ -9,9 +9,10 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use chrono::{DateTime, Duration, Utc};
 use futures::{StreamExt, TryStreamExt};
+use rivven_contract::backup::{Lost, RestoredVolume};
 use rivven_contract::canary;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::damage::Attempt;
 use super::volume::Volume;
@@ -24,7 +25,7 @@ use crate::archive::missed::{Missed, Summary};
 use crate::archive::owner::Identity;
 use crate::archive::upload::{Draft, Encoding, FILE, Uploads};
 use crate::archive::{Archive, BYTES_AHEAD, Stored, ahead, intact};
-use crate::failure::short_list;
+use crate::failure::short_list_of_any;
 use crate::format::Record;
 use crate::format::generation::{BRIDGE_KEY, Gap, Passed};
 use crate::format::point::{Partition, Point, rfc3339};
@@ -59,18 +60,9 @@ pub(crate) struct Rebuilt {
     pub missed: Option<Summary>,
 }
 
-/// Offsets whose records, if there were any, are lost.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Lost {
-    pub topic: String,
-    pub partition: u32,
-    pub from: u64,
-    pub to: u64,
-}
-
 impl Rebuilt {
     /// With as many partitions as fit into a termination message.
-    pub fn brief(&self) -> Value {
+    pub fn brief(&self) -> RestoredVolume {
         let mut bytes = self
             .missed
             .as_ref()
@@ -79,16 +71,16 @@ impl Rebuilt {
             bytes += json!(lost).to_string().len() + 1;
             bytes <= LISTED_BYTES
         });
-        let listed: Vec<_> = listed.collect();
-        let more = self.lost.len() - listed.len();
-        let mut brief = json!({ "point": self.point, "records": self.records, "until": self.until, "lost": listed, "more": more });
-        if !self.left_out.is_empty() {
-            brief["leftOut"] = json!(short_list(self.left_out.iter()));
+        let listed: Vec<_> = listed.cloned().collect();
+        RestoredVolume {
+            point: self.point.clone(),
+            records: self.records,
+            until: self.until.parse().ok(),
+            more: Some(self.lost.len() - listed.len()),
+            lost: Some(listed),
+            missed: self.missed.clone(),
+            left_out: short_list_of_any(&self.left_out),
         }
-        if let Some(missed) = &self.missed {
-            brief["missed"] = json!(missed);
-        }
-        brief
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, HashMap};
 use anyhow::{Context, Result, bail};
 use chrono::Utc;
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::chain::Candidates;
 use super::partition::{Run, Target};
@@ -56,21 +55,6 @@ pub(crate) struct Created {
     /// What was deleted afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pruned: Option<Pruned>,
-}
-
-impl Created {
-    /// The figures as JSON, which is short however many topics there are: the status of
-    /// a container takes 4 KiB.
-    pub fn brief(&self) -> Value {
-        let Self {
-            point,
-            records,
-            bytes,
-            gaps,
-            ..
-        } = self;
-        json!({ "point": point, "records": records, "bytes": bytes, "gaps": gaps })
-    }
 }
 
 #[derive(Clone, Copy)]

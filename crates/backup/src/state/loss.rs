@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use chrono::{DateTime, SubsecRound, Utc};
 use futures::TryStreamExt;
+use rivven_contract::backup::Times;
 use rivven_contract::canary;
 use rivven_contract::checkpoint::is_checkpoint;
 
@@ -18,7 +19,7 @@ use crate::archive::owner::Identity;
 use crate::archive::{Archive, if_allowed};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted};
-use crate::failure::{NotOwner, Times, one_line};
+use crate::failure::{NotOwner, one_line};
 use crate::format::point::{Partition, Point, RecordId, rfc3339};
 
 const ALL_GONE: &str = "none of the saved topics exists any more";

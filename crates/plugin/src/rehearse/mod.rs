@@ -13,6 +13,7 @@ use clap::Args;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use kube::api::ListParams;
+use rivven_contract::backup::Compared;
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::broker::capabilities::without_restore;
 use rivven_operator::names::REHEARSAL_OF;
@@ -24,7 +25,7 @@ use crate::rehearsal::LAST_REHEARSAL;
 use crate::server::{Error, Server, Target, name_of, typed};
 use crate::text::count;
 use crate::{backup, duration, name};
-use temporary::{Compared, Temporary, Verdict, report};
+use temporary::{Temporary, Verdict, report};
 
 const CREATE_TIMEOUT: Duration = Duration::from_mins(1);
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(10);

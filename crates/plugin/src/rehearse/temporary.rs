@@ -9,10 +9,10 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use kube::{Resource, ResourceExt};
+use rivven_contract::backup::Compared;
 use rivven_fsm::status::Reason;
 use rivven_operator::api::{RivvenCluster, RivvenUser};
 use rivven_operator::names;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::sleep;
@@ -22,18 +22,6 @@ use crate::server::{Error, Server, condition};
 use crate::text::{plain, say};
 
 const PACE: Duration = Duration::from_secs(1);
-
-/// The result of `rivven-backup compare`.
-#[derive(Debug, Deserialize)]
-pub struct Compared {
-    pub topics: usize,
-    pub records: usize,
-    /// Records that the live cluster got after the backup.
-    pub newer: usize,
-    /// Keys of compacted topics that only the restore has. A result without this field has none.
-    #[serde(default, rename = "extraKeys")]
-    pub extra_keys: usize,
-}
 
 /// A result, or why the rehearsal failed.
 pub type Verdict<T> = Result<T, String>;

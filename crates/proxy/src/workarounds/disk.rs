@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rivven_contract::canary;
-use rivven_contract::disk::{Contents, TopicSize};
+use rivven_contract::disk::{Contents, DiskHealth, TopicSize};
 use rivven_protocol::{Request, Response};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -134,16 +133,16 @@ impl Disk {
     }
 
     /// For `/health`.
-    pub(super) async fn health(&self) -> Value {
+    pub(super) async fn health(&self) -> DiskHealth {
         let usage = self.usage().await;
-        json!({
-            "full": usage.is_some_and(Usage::is_full),
-            "ioError": self.io_error.message(),
-            "usage": usage,
-            "contents": self.contents(usage),
-            "compaction": self.compaction.report(),
-            "compactionWaits": self.compaction.waiting(),
-        })
+        DiskHealth {
+            full: usage.is_some_and(Usage::is_full),
+            io_error: self.io_error.message(),
+            usage: usage.map(Usage::report),
+            contents: self.contents(usage),
+            compaction: Some(self.compaction.report()),
+            compaction_waits: self.compaction.waiting(),
+        }
     }
 
     /// For `/metrics`.

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rivven_broker_client::Partition;
+use rivven_contract::disk::DiskHealth;
+use rivven_contract::proxy::ProxyHealth;
 use rivven_protocol::{Request, Response, TopicConfigEntry};
-use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
 use super::closed;
@@ -109,22 +110,22 @@ impl Workarounds {
     }
 
     /// What the operator reports about the proxy.
-    pub(crate) fn health(&self) -> Value {
+    pub(crate) fn health(&self) -> ProxyHealth {
         let mut losses = self.reads.gaps.skips.list(Instant::now());
         losses.extend(self.transactions.damage());
-        let (ids, losses): (Vec<_>, Vec<_>) =
-            losses.into_iter().map(|it| (it.id, it.message)).unzip();
-        json!({
-            "transactions": self.transactions.are_used(),
-            "abortedRanges": self.transactions.aborted_ranges(),
-            "losses": losses,
-            "lossIds": ids,
-            "takesManagedTopics": true,
-        })
+        let (loss_ids, losses) = losses.into_iter().map(|it| (it.id, it.message)).unzip();
+        ProxyHealth {
+            transactions: self.transactions.are_used(),
+            aborted_ranges: Some(self.transactions.aborted_ranges()),
+            losses,
+            loss_ids,
+            takes_managed_topics: true,
+            ..ProxyHealth::default()
+        }
     }
 
     /// What the operator reports about the broker's volume.
-    pub(crate) async fn disk_health(&self) -> Option<Value> {
+    pub(crate) async fn disk_health(&self) -> Option<DiskHealth> {
         Some(self.disk.as_ref()?.health().await)
     }
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rivven_broker_client::Refused;
+use rivven_contract::disk::DiskUsage;
 use rivven_protocol::Response;
-use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
@@ -27,23 +27,28 @@ const RETRY: Duration = Duration::from_millis(50);
 const COMPACTING: &str = "the broker needs the free space of its disk for a compaction, so the records were not stored: send them again later, or raise storage.size";
 
 /// The space of a file system. What XFS has only preallocated counts as available.
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy)]
 pub(super) struct Usage {
-    #[serde(rename = "capacityBytes")]
     capacity: u64,
-    #[serde(rename = "usedBytes")]
     pub(super) used: u64,
-    #[serde(rename = "availableBytes")]
     pub(super) available: u64,
-    #[serde(rename = "reserveBytes")]
     pub(super) reserve: u64,
-    #[serde(rename = "writableBytes")]
     pub(super) writable: u64,
-    #[serde(rename = "preallocatedBytes")]
     preallocated: u64,
 }
 
 impl Usage {
+    pub(super) const fn report(self) -> DiskUsage {
+        DiskUsage {
+            capacity_bytes: Some(self.capacity),
+            used_bytes: self.used,
+            available_bytes: self.available,
+            reserve_bytes: Some(self.reserve),
+            writable_bytes: Some(self.writable),
+            preallocated_bytes: Some(self.preallocated),
+        }
+    }
+
     /// Returns `None` for a file system that reports no size.
     fn new(capacity: u64, used: u64, available: u64) -> Option<Self> {
         let reserve = MAX_RESERVE.min(capacity / 4);

@@ -10,10 +10,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use rivven_contract::volume_check::Files;
 
 use super::json::{TOPICS, Topic};
 use super::partition::bases;
-use super::report::{Files, Report};
+use super::report::{Report, add_closed};
 use super::write;
 
 /// A folder with the name of a segment, which the broker cannot open as a file. The proxy looks for it too.
@@ -112,7 +113,7 @@ pub(super) fn fit(
         }
     }
     for (name, _) in folders.iter().filter(|(_, folder)| is_closed(folder)) {
-        files.add_closed(name);
+        add_closed(&mut files, name);
     }
     files
 }

@@ -5,33 +5,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
-use serde::Serialize;
-use serde_json::{Map, Value, json};
+use rivven_contract::volume_check::{Files, Summary};
+use serde_json::json;
 
 /// With three lists of this many bytes and their advice, the summary stays below 2 KiB. With that of
 /// [`Files`] it stays below 3 KiB, which is what the kubelet keeps for each of four containers.
 const LIST_BYTES: usize = 440;
 const PATH_BYTES: usize = 100;
 
-/// The files that the broker needs, and those that it may open.
-#[derive(Default, Serialize)]
-pub(super) struct Files {
-    pub limit: u64,
-    pub segments: u64,
-    /// The topics that do not fit, as far as the summary has room for their names.
-    pub closed: Vec<String>,
-    /// The number of further ones.
-    pub more: u64,
-}
-
-impl Files {
-    pub fn add_closed(&mut self, topic: &str) {
-        let bytes: usize = self.closed.iter().map(|it| it.len() + 3).sum();
-        if bytes + topic.len() > LIST_BYTES {
-            self.more += 1;
-        } else {
-            self.closed.push(topic.to_owned());
-        }
+/// Adds a topic that does not fit into the broker's limit of open files.
+pub(super) fn add_closed(files: &mut Files, topic: &str) {
+    let bytes: usize = files.closed.iter().map(|it| it.len() + 3).sum();
+    if bytes + topic.len() > LIST_BYTES {
+        files.more += 1;
+    } else {
+        files.closed.push(topic.to_owned());
     }
 }
 
@@ -80,26 +68,24 @@ impl Report {
 
     pub fn summary(&self, removed: &Path) -> String {
         let removed = shorten(&removed.to_string_lossy(), PATH_BYTES);
-        let advice = [
-            (
+        let text =
+            |kind, advice: &str| Some(format!("{}. {advice}", list(self.findings.get(kind)?)));
+        let summary = Summary {
+            repaired: text(
                 "repaired",
-                &*format!("What was removed is kept in {removed}"),
+                &format!("What was removed is kept in {removed}"),
             ),
-            (
+            damaged: text(
                 "damaged",
                 "Consumers may have missed records: publish them again, or restore them from a backup. See docs/repair/power-cuts.md",
             ),
-            (
+            failed: text(
                 "failed",
                 "Remove the cause, and delete the broker's pod to check again",
             ),
-        ];
-        let fields = advice.into_iter().filter_map(|(kind, advice)| {
-            let list = list(self.findings.get(kind)?);
-            Some((kind.to_owned(), format!("{list}. {advice}").into()))
-        });
-        let fields = fields.chain(self.files.iter().map(|it| ("files".to_owned(), json!(it))));
-        Value::Object(fields.collect::<Map<_, _>>()).to_string()
+            files: self.files.clone(),
+        };
+        json!(summary).to_string()
     }
 }
 

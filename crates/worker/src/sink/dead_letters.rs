@@ -94,7 +94,7 @@ pub(crate) async fn publish(
             .publish(&Partition { topic, index }, vec![letter])
             .await?;
         let mut report = context.status.lock();
-        *report.dead_letters.get_or_insert(0) += 1;
+        *report.health.dead_letters.get_or_insert(0) += 1;
         report.last_dead_letter = Some(Instant::now());
     }
     Ok(())

@@ -69,7 +69,7 @@ impl MissingRows {
                 cause: CAUSE.to_owned(),
             };
             stale_tables.extend(self.missing.keys().map(stale));
-            context.status.lock().stale_tables = stale_tables;
+            context.status.lock().health.stale_tables = stale_tables;
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }

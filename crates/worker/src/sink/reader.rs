@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
             // After an error, a sink with pending records is healthy again only once it writes them.
             let status = &self.context.status;
             if (!self.cursors.is_empty() || self.entry.has_only_patterns())
-                && (!self.has_found_records || status.report().status == State::Starting)
+                && (!self.has_found_records || status.report().health.status == State::Starting)
             {
                 status.set(State::Running);
             }

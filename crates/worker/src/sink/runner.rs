@@ -119,7 +119,7 @@ impl Sink {
                 dead_letters::warn_of_recent(&context.status, topic);
             }
             let lag = subscription::lag(&mut broker, &self.entry).await?;
-            context.status.lock().lag = Some(lag);
+            context.status.lock().health.lag = Some(lag);
             tokio::time::sleep(MONITOR_INTERVAL).await;
         }
     }

@@ -101,7 +101,7 @@ impl Connector for Datagen {
         };
         let mut due = Instant::now();
         // After an error, continue after the last record that the broker acknowledged.
-        for sequence in context.status.report().events_processed..end {
+        for sequence in context.status.report().records()..end {
             if due > Instant::now() {
                 publisher.flush().await?;
                 context.status.add_progress();

@@ -574,7 +574,7 @@ impl<'a> TableRegistry<'a> {
     ) {
         let mut report = self.context.status.lock();
         let table = table.filter(|it| self.copying.contains(*it));
-        report.copy = table.map(|table| CopyProgress {
+        report.health.copy = table.map(|table| CopyProgress {
             table: table.clone(),
             rows: self.state(table).copy().map_or(0, |copy| copy.rows),
             estimated_rows,
@@ -594,7 +594,7 @@ impl<'a> TableRegistry<'a> {
             table: table.clone(),
             cause,
         };
-        report.stale_tables = causes.into_iter().map(entry).collect();
+        report.health.stale_tables = causes.into_iter().map(entry).collect();
     }
 }
 

@@ -126,10 +126,10 @@ impl ProbeHistory {
     ) -> Result<Option<Warning>, Reconnect> {
         let before = std::mem::replace(&mut self.report, report);
         let report = &self.report;
-        let records = report.events_processed - before.events_processed;
+        let records = report.records() - before.records();
         // After a start, a source has no position until it has caught up, and only its offset moves.
         let has_advanced = records > 0
-            || report.log_position != before.log_position
+            || report.health.log_position != before.health.log_position
             || report.log_offset != before.log_offset;
         self.probes_idle = if has_advanced {
             0
@@ -150,7 +150,8 @@ impl ProbeHistory {
             }
         };
         self.probes_failed = 0;
-        let is_reached = |target: &ReachedTest| report.log_position.as_deref().is_some_and(target);
+        let is_reached =
+            |target: &ReachedTest| report.health.log_position.as_deref().is_some_and(target);
         self.target.take_if(|target| is_reached(target));
         // A source with a lasting backlog reaches each target late, which does not end the count.
         let was_late = std::mem::replace(&mut self.is_late, self.target.is_some());
@@ -167,16 +168,16 @@ impl ProbeHistory {
             self.backlog = Backlog::default();
         } else {
             self.backlog.add(Sample {
-                records: report.events_processed,
-                delay_seconds: report.lag_seconds,
+                records: report.records(),
+                delay_seconds: report.health.lag_seconds,
                 position: report.log_offset.clone(),
                 end: end_offset,
-                is_copying: report.copy.is_some(),
+                is_copying: report.health.copy.is_some(),
                 broker_wait: report.broker_wait,
             });
         }
         // In any other state, an error says what is wrong.
-        if self.probes_behind < PROBES_IN_A_ROW || report.status != State::Running {
+        if self.probes_behind < PROBES_IN_A_ROW || report.health.status != State::Running {
             return Ok(None);
         }
         if self.probes_idle >= PROBES_IN_A_ROW {
@@ -191,7 +192,7 @@ impl ProbeHistory {
             _ => Ok(Some(falls_behind(
                 bottleneck,
                 ordering,
-                report.copy.is_some(),
+                report.health.copy.is_some(),
             ))),
         }
     }

@@ -4,12 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use serde::Deserialize;
+use rivven_contract::worker::{ConnectorHealth, WorkerHealth};
 
 use super::idle_timeout::with_idle_timeout;
 use crate::config::Listener;
 use crate::database::Database;
-use crate::status::{CopyProgress, Report, State, Status};
+use crate::status::{CopyProgress, State, Status};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,11 +20,6 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 struct Remote {
     address: SocketAddr,
     client: reqwest::Client,
-}
-
-#[derive(Deserialize)]
-struct Health {
-    sources: Vec<Report>,
 }
 
 pub(crate) struct RunningSource<'a> {
@@ -62,19 +57,19 @@ impl<'a> RunningSource<'a> {
     }
 
     /// Waits until the topics have every commit that a query has seen so far, and no copy is pending.
-    pub(crate) async fn catch_up(&self) -> Result<Report> {
+    pub(crate) async fn catch_up(&self) -> Result<ConnectorHealth> {
         let is_reached = with_idle_timeout(self.database.log_end(), || 0).await?;
         let started = Instant::now();
         let mut is_logged = false;
         loop {
             let obstacle = match self.report().await {
                 Ok(report) => {
-                    ensure!(report.status != State::Failed, report.obstacle());
+                    ensure!(report.status != State::Failed, obstacle(&report));
                     let position = report.log_position.as_deref();
                     if report.copy.is_none() && position.is_some_and(&is_reached) {
                         return Ok(report);
                     }
-                    report.obstacle()
+                    obstacle(&report)
                 }
                 Err(error) => error.to_string(),
             };
@@ -87,14 +82,14 @@ impl<'a> RunningSource<'a> {
         }
     }
 
-    async fn report(&self) -> Result<Report> {
+    async fn report(&self) -> Result<ConnectorHealth> {
         let Some(Remote { address, client }) = &self.remote else {
-            return Ok(self.status.report());
+            return Ok(self.status.report().health);
         };
         let name = self.status.name.as_str();
         let request = async {
             let response = client.get(format!("http://{address}/health")).send();
-            let health: Health = serde_json::from_slice(&response.await?.bytes().await?)?;
+            let health: WorkerHealth = serde_json::from_slice(&response.await?.bytes().await?)?;
             anyhow::Ok(health.sources.into_iter().find(|it| it.name == name))
         };
         request.await.ok().flatten().with_context(|| {
@@ -105,20 +100,21 @@ impl<'a> RunningSource<'a> {
     }
 }
 
-impl Report {
-    fn obstacle(&self) -> String {
-        const WAIT: &str = "run verify again later, or by hand with a higher --timeout-secs";
-        const BEHIND: &str = "the source has not reached the end of the database's log";
-        let state = <&str>::from(self.status);
-        match (self.status, &self.copy) {
-            (State::Unhealthy | State::Failed, _) => {
-                let error = self.last_error.as_deref().unwrap_or("see the worker's log");
-                format!("{BEHIND}, because its state is {state}: {error}")
-            }
-            (_, Some(CopyProgress { table, rows, .. })) => {
-                format!("a copy of {table} is still running ({rows} rows so far): {WAIT}")
-            }
-            (_, None) => format!("{BEHIND}, and its state is {state}: {WAIT}"),
+fn obstacle(source: &ConnectorHealth) -> String {
+    const WAIT: &str = "run verify again later, or by hand with a higher --timeout-secs";
+    const BEHIND: &str = "the source has not reached the end of the database's log";
+    let state = <&str>::from(source.status);
+    match (source.status, &source.copy) {
+        (State::Unhealthy | State::Failed, _) => {
+            let error = source
+                .last_error
+                .as_deref()
+                .unwrap_or("see the worker's log");
+            format!("{BEHIND}, because its state is {state}: {error}")
         }
+        (_, Some(CopyProgress { table, rows, .. })) => {
+            format!("a copy of {table} is still running ({rows} rows so far): {WAIT}")
+        }
+        (_, None) => format!("{BEHIND}, and its state is {state}: {WAIT}"),
     }
 }

@@ -181,7 +181,7 @@ impl Findings {
             Verdict::Unknown => format!("could not compare {names}; the worker's log says why"),
         };
         let mut report = status.lock();
-        report.verify = Some(Verified { verdict, message });
+        report.health.verify = Some(Verified { verdict, message });
         if let Some(comparisons) = &mut report.comparisons {
             comparisons.last_end = Instant::now();
         }
@@ -192,5 +192,7 @@ impl Findings {
 /// reported already.
 fn is_streaming(status: &Status) -> bool {
     let report = status.report();
-    report.status == State::Running && report.copy.is_none() && report.log_position.is_some()
+    report.health.status == State::Running
+        && report.health.copy.is_none()
+        && report.health.log_position.is_some()
 }

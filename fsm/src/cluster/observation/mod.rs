@@ -3,7 +3,6 @@
 
 mod admission;
 pub mod canary;
-mod contents;
 pub mod diagnosis;
 pub mod members;
 mod membership;
@@ -20,7 +19,6 @@ mod storage;
 mod whole;
 
 pub use admission::AdmissionState;
-pub use contents::{CompactionLimit, CompactionNeed, Contents, TopicFiles};
 pub(crate) use membership::named;
 pub use membership::{ELSEWHERE, MembershipState, Move, Partition, Partitions};
 pub use node::FailedNode;
@@ -29,7 +27,7 @@ pub use recovery::{Copies, Recovery, Restore, Restored, TakenArchive};
 pub use retention::Retention;
 pub use rollout::{PodResize, Rollout};
 pub use security::{Ca, Certificate, Exposure, Issued, OwnCa, OwnSecret, Security, Tls};
-pub use sidecars::{AbortedRanges, OpenFiles, ProxyReport, Sidecars, Trimmer};
+pub use sidecars::{OpenFiles, ProxyReport, Sidecars, Trimmer};
 pub use spec::{AutoExpand, Capabilities, ReclaimPolicy, RequestedSpec, Spec};
 pub use storage::{GuardedDisk, Provisioning, ResizeReport, Stall, Storage, VolumeCheck};
 pub use whole::{Deletion, Observation};

@@ -1,5 +1,7 @@
 //! The containers beside a single broker, and the limits that they report.
 
+use rivven_contract::proxy::AbortedRanges;
+
 use crate::facts::Pod;
 
 /// What is known of the proxy, the trimmer and the launcher.
@@ -56,12 +58,4 @@ pub struct ProxyReport {
     pub new_losses: Vec<String>,
     /// A loss is recorded by its text alone, without the id that it has now.
     pub has_unrecorded_ids: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-pub struct AbortedRanges {
-    pub count: u64,
-    pub limit: u64,
-    /// The topic with the most.
-    pub topic: Option<String>,
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use rivven_contract::disk::{Contents, Limited};
 
-use super::contents::Contents;
 use crate::facts::{Claim, Figures};
 
 /// The disks, and the changes of their claims.
@@ -55,7 +55,10 @@ pub struct GuardedDisk {
     pub stall: Option<Stall>,
     /// The volume is a part of a larger file system, so a larger claim adds no space.
     pub is_shared: bool,
+    /// Empty if the proxy is too old to report it.
     pub contents: Contents,
+    /// The topics whose compaction is withheld or near a limit.
+    pub compaction_limits: Vec<Limited>,
 }
 
 /// An expansion whose claim reports an error, or a file system that has yet to grow.

@@ -1,10 +1,10 @@
 //! The condition `CompactionSafe`. The broker compacts a partition in its memory, and copies each segment on
 //! its disk.
 
-use std::mem::discriminant;
+use rivven_contract::disk::{Cause, Limited};
 
 use super::fullness::how_to_add_space;
-use crate::cluster::observation::{CompactionLimit, CompactionNeed, GuardedDisk, Observation};
+use crate::cluster::observation::{GuardedDisk, Observation};
 use crate::facts::quantity;
 use crate::status::{Finding, Reason};
 
@@ -13,18 +13,18 @@ const LISTED: usize = 5;
 
 /// Returns one finding for each thing that topics lack, and one for each that they soon will.
 pub(crate) fn limits(observed: &Observation, disk: &GuardedDisk) -> Vec<Finding> {
-    let mut all: Vec<&CompactionLimit> = disk.contents.compaction_limits.iter().collect();
-    all.sort_by_key(|it| (it.is_withheld, it.need));
-    let kind = |it: &CompactionLimit| (it.is_withheld, discriminant(&it.need));
-    let finding = |group: &[&CompactionLimit]| {
+    let mut all: Vec<&Limited> = disk.compaction_limits.iter().collect();
+    let kind = |it: &Limited| (it.withheld, it.cause);
+    all.sort_by_key(|it| (kind(it), needed_bytes(it)));
+    let finding = |group: &[&Limited]| {
         let largest = group.last()?;
         let topics = names(group.iter().map(|it| &it.topic));
         let (cause, action) = explain(
-            largest.need,
+            largest,
             observed.meta.key(),
             how_to_add_space(observed, disk),
         );
-        let (reason, state) = if largest.is_withheld {
+        let (reason, state) = if largest.withheld {
             (Reason::CompactionWithheld, "is paused")
         } else {
             (Reason::CompactionNearLimit, "will soon pause")
@@ -37,32 +37,41 @@ pub(crate) fn limits(observed: &Observation, disk: &GuardedDisk) -> Vec<Finding>
         .collect()
 }
 
+const fn needed_bytes(topic: &Limited) -> u64 {
+    match topic.cause {
+        Cause::Memory => topic.needed_memory_bytes,
+        Cause::Space => topic.needed_free_bytes,
+        Cause::AbandonedCopy | Cause::Unknown => 0,
+    }
+}
+
 /// Returns the cause and the action. The advised sizes also end the proxy's early warning.
 fn explain(
-    need: CompactionNeed,
+    topic: &Limited,
     (namespace, name): (&str, &str),
     add_space: &str,
 ) -> (&'static str, String) {
-    match need {
-        CompactionNeed::Restart => (
+    let bytes = needed_bytes(topic);
+    match topic.cause {
+        Cause::AbandonedCopy => (
             "a failed one has left a copy that only a restart deletes",
             format!("run: kubectl rivven restart {name} -n {namespace}"),
         ),
-        CompactionNeed::Memory(bytes) => (
+        Cause::Memory => (
             "each partition must fit into the broker's memory",
             format!(
                 "raise resources.limits.memory to {}",
                 rounded_up(bytes.saturating_add(bytes / 2))
             ),
         ),
-        CompactionNeed::Space(bytes) => (
+        Cause::Space => (
             "the disk must have room for the copy of a segment",
             format!(
                 "{add_space}, so that {} are free",
                 rounded_up(bytes.saturating_mul(2))
             ),
         ),
-        CompactionNeed::Unknown => (
+        Cause::Unknown => (
             "the proxy cannot tell whether it is safe",
             format!("see: kubectl logs rivven-{name}-0 -n {namespace} -c tls-proxy"),
         ),

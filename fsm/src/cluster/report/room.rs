@@ -1,7 +1,9 @@
 //! Says what fills a disk, and what makes room on it.
 
+use rivven_contract::disk::TopicSize;
+
 use crate::change::may_be_refused;
-use crate::cluster::observation::{GuardedDisk, Observation, TopicFiles, canary};
+use crate::cluster::observation::{GuardedDisk, Observation, canary};
 use crate::facts::{is_checkpoint, quantity};
 use crate::status::Reason;
 
@@ -14,9 +16,9 @@ const WORTH_FREEING: u64 = 64 * MIB;
 
 /// Names the largest topics. Their sizes are rounded, so that the status does not change with each write.
 pub(crate) fn largest_topics(disk: &GuardedDisk) -> Option<String> {
-    let describe = |it: &TopicFiles| {
+    let describe = |it: &TopicSize| {
         let unit = if it.bytes < 10 * GIB { MIB } else { GIB };
-        let state = if it.is_deleted { ", deleted" } else { "" };
+        let state = if it.deleted { ", deleted" } else { "" };
         format!("{} ({}{state})", it.topic, quantity(it.bytes / unit * unit))
     };
     let large = disk.contents.largest.iter().filter(|it| it.bytes >= MIB);
@@ -52,23 +54,23 @@ fn how_to_delete(disk: &GuardedDisk, observed: &Observation) -> Option<String> {
         );
     }
     let least = WORTH_FREEING.min(disk.figures?.capacity / 100);
-    let freed = |it: &&TopicFiles| it.closed_bytes.saturating_add(it.closable_bytes);
+    let freed = |it: &&TopicSize| it.closed_bytes.saturating_add(it.closable_bytes);
     let deletable = disk
         .contents
         .largest
         .iter()
-        .filter(|it| it.is_deleted || can_expire(it));
+        .filter(|it| it.deleted || can_expire(it));
     // Nobody needs the records of a deleted topic, so they go first.
     let files = deletable
         .filter(|it| freed(it) > least)
-        .max_by_key(|it| (it.is_deleted, freed(it)))?;
+        .max_by_key(|it| (it.deleted, freed(it)))?;
     let topic = &files.topic;
     let restart = if files.closed_bytes > least {
         ""
     } else {
         "; they are in last segments, so all of them must go, and this message then names a restart"
     };
-    if files.is_deleted {
+    if files.deleted {
         return Some(format!(
             "create a RivvenTopic for the deleted topic {topic} with as many partitions as it had, which frees its deleted records{restart}"
         ));
@@ -85,9 +87,9 @@ fn how_to_delete(disk: &GuardedDisk, observed: &Observation) -> Option<String> {
     ))
 }
 
-fn can_expire(files: &TopicFiles) -> bool {
+fn can_expire(files: &TopicSize) -> bool {
     let topic = &files.topic;
-    !(files.is_compacted
+    !(files.compacted
         || topic.starts_with('_')
         || is_checkpoint(topic)
         || canary::is_reserved(topic))

@@ -1,7 +1,8 @@
 //! A cluster advises only what can help, and names what the user needs for it.
 
+use rivven_contract::disk::{Limited, TopicSize};
 use rivven_fsm::cluster::rebuild::{Mode, Stage};
-use rivven_fsm::cluster::{CompactionLimit, CompactionNeed, Restore, TopicFiles, canary};
+use rivven_fsm::cluster::{Restore, canary};
 use rivven_fsm::facts::{Figures, Outdated};
 use rivven_fsm::retention::{Enforcement, Scope};
 use rivven_fsm::status::Reason;
@@ -25,8 +26,8 @@ fn enforcement(scope: Option<Scope>, segment_bytes: u64) -> Enforcement {
     }
 }
 
-fn full_disk(topic: &str, change: impl FnOnce(&mut TopicFiles)) -> Case {
-    let (mut case, mut files) = (Case::released(State::Well), TopicFiles::default());
+fn full_disk(topic: &str, change: impl FnOnce(&mut TopicSize)) -> Case {
+    let (mut case, mut files) = (Case::released(State::Well), TopicSize::default());
     topic.clone_into(&mut files.topic);
     change(&mut files);
     let disk = case.seen.storage.disk.get_or_insert_default();
@@ -53,7 +54,7 @@ fn a_full_disk_advises_only_a_deletion_that_frees_space_with_all_that_it_needs()
                 has_loss,
             ]| {
                 let mut case = full_disk(topic, |it| {
-                    (it.is_compacted, it.is_deleted) = (is_compacted, is_deleted);
+                    (it.compacted, it.deleted) = (is_compacted, is_deleted);
                     (it.closed_bytes, it.closable_bytes) =
                         (64 * MIB + u64::from(has_closed), has_last.into());
                 });
@@ -93,12 +94,12 @@ fn the_size_of_a_large_topic_is_rounded_so_that_writes_do_not_change_the_status(
 
 #[test]
 fn topics_whose_compaction_lacks_the_same_share_one_advice_that_is_enough_for_all() {
-    use CompactionNeed::{Memory, Restart, Space, Unknown};
+    use rivven_contract::disk::Cause::{AbandonedCopy, Memory, Space, Unknown};
     let needs = [
-        ([Restart; 2], "kubectl rivven restart x"),
-        ([Memory(200 * MIB), Memory(MIB)], "memory to 384Mi"),
-        ([Space(MIB), Space(70 * MIB)], "192Mi are free"),
-        ([Unknown; 2], "kubectl logs"),
+        ([(AbandonedCopy, 0); 2], "kubectl rivven restart x"),
+        ([(Memory, 200 * MIB), (Memory, MIB)], "memory to 384Mi"),
+        ([(Space, MIB), (Space, 70 * MIB)], "192Mi are free"),
+        ([(Unknown, 0); 2], "kubectl logs"),
     ];
     for_all::<5>(|[is_withheld, present @ ..]| {
         let mut case = Case::released(State::Well);
@@ -107,14 +108,16 @@ fn topics_whose_compaction_lacks_the_same_share_one_advice_that_is_enough_for_al
             .storage
             .disk
             .get_or_insert_default()
-            .contents
             .compaction_limits;
         for ((pair, _), _) in needs.iter().zip(present).filter(|it| it.1) {
-            for (topic, need) in ["a", "b"].into_iter().zip(*pair) {
-                let mut limit = CompactionLimit::default();
-                (limit.topic, limit.need, limit.is_withheld) =
-                    (topic.to_owned(), need, is_withheld);
-                limits.push(limit);
+            for (topic, (cause, bytes)) in ["a", "b"].into_iter().zip(*pair) {
+                limits.push(Limited {
+                    topic: topic.to_owned(),
+                    cause,
+                    withheld: is_withheld,
+                    needed_memory_bytes: if cause == Memory { bytes } else { GIB },
+                    needed_free_bytes: if cause == Space { bytes } else { GIB },
+                });
             }
         }
         let decision = case.decide();

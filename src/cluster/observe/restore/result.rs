@@ -1,51 +1,28 @@
 //! Reads what the Job of a restore has written, and describes what it could not bring back.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use rivven_fsm::backup::Missed;
+use rivven_contract::backup::{Lost, RestoredVolume};
 use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
-use serde::Deserialize;
 
 use crate::api::RivvenCluster;
 use crate::k8s::redact::sanitize;
 use crate::shared::last_backup::sanitized;
 use crate::shared::{canary, rebuild};
 
-/// The termination message that `rivven-backup restore --result` writes. The default stands for a
-/// message that is gone: without a restore point, its count means nothing.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct JobResult {
-    point: String,
-    records: u64,
-    until: Option<DateTime<Utc>>,
-    #[serde(default)]
-    lost: Vec<LostOffsets>,
-    /// The number of partitions that did not fit into the message.
-    #[serde(default)]
-    more: u64,
-    missed: Option<Missed>,
-    /// The topics that the broker had and the volume does not.
-    left_out: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct LostOffsets {
-    topic: String,
-    partition: u32,
-    from: u64,
-    to: u64,
-}
+/// The default stands for a message that is gone: without a restore point, its count means nothing.
+#[derive(Default)]
+pub(super) struct JobResult(RestoredVolume);
 
 impl JobResult {
     pub(super) fn parse(message: &str) -> Self {
-        serde_json::from_str(message).unwrap_or_default()
+        Self(serde_json::from_str(message).unwrap_or_default())
     }
 
     pub(super) fn restored(&self) -> Restored {
         Restored {
-            point: self.point.clone(),
-            records: self.records,
+            point: self.0.point.clone(),
+            records: self.0.records,
         }
     }
 
@@ -61,17 +38,17 @@ impl JobResult {
 
     /// What the backup lacked.
     fn describe_unsaved(&self) -> Option<String> {
-        if self.point.is_empty() {
+        if self.0.point.is_empty() {
             // The Job has succeeded, so the broker may start. But the message may have named a gap.
             return Some("an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log)".to_owned());
         }
-        let topics = self.left_out.as_ref().map(|names| {
+        let topics = self.0.left_out.as_ref().map(|names| {
             format!(
                 "all records of the topics that it left out ({})",
                 sanitize(names, &[])
             )
         });
-        let missed = self.missed.clone().map(|it| sanitized(it).describe());
+        let missed = self.0.missed.clone().map(|it| sanitized(it).describe());
         let parts: Vec<_> = topics.into_iter().chain(missed).collect();
         (!parts.is_empty()).then(|| parts.join(", and "))
     }
@@ -85,9 +62,10 @@ impl JobResult {
     ) -> String {
         let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true);
         let saved = self
+            .0
             .until
             .map_or_else(|| "the last backup".to_owned(), time);
-        let offsets = |lost: &LostOffsets| {
+        let offsets = |lost: &Lost| {
             format!(
                 "{}/{} from offset {} (continues at {})",
                 sanitize(&lost.topic, &[]),
@@ -114,13 +92,11 @@ impl JobResult {
                 sanitize(&retained.join(" and "), &[])
             )
         }];
-        parts.extend(self.lost.iter().map(offsets));
-        parts.extend((self.more > 0).then(|| {
-            format!(
-                "and {} more partitions, which the log of the Job lists",
-                self.more
-            )
-        }));
+        parts.extend(self.0.lost.iter().flatten().map(offsets));
+        let more = self.0.more.filter(|it| *it > 0);
+        parts.extend(
+            more.map(|it| format!("and {it} more partitions, which the log of the Job lists")),
+        );
         // It comes first, because a status shows only the beginning of a long message.
         let unsaved = self.describe_unsaved();
         let unsaved = unsaved.map(|what| format!("the backup lacked {what}; "));

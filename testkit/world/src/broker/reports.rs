@@ -1,8 +1,25 @@
 //! The health reports of fake workers and continuous backups.
 
+use rivven_contract::backup::{FollowerStatus, LossTimes};
+use rivven_contract::worker::{ConnectorHealth, State};
 use serde_json::{Value, json};
 
-use super::Inner;
+use super::{Fleet, Inner};
+
+impl Fleet {
+    /// Lets the continuous backup report that it has saved all records until now, after these losses.
+    pub fn follower_saves(&self, loss_times: LossTimes) {
+        let now = Some(self.0.sim.now());
+        let status = FollowerStatus {
+            recoverable_until: now,
+            saving_since: now,
+            behind_seconds: 1,
+            loss_times: Some(loss_times),
+            ..FollowerStatus::default()
+        };
+        self.report("follower", json!(status));
+    }
+}
 
 /// A continuous backup's report. Unless the test sets its delay, that grows as in a stalled backup.
 pub(super) fn follower(fleet: &Inner) -> String {
@@ -28,8 +45,14 @@ pub(super) fn worker(connectors: &str, fleet: &Inner) -> String {
                     return report.clone();
                 }
                 let last = failing.get(id);
-                let errors = u64::from(last.is_some());
-                json!({ "name": name, "status": "starting", "events_processed": 0, "errors_count": errors, "last_error": last })
+                json!(ConnectorHealth {
+                    name: name.to_owned(),
+                    status: State::Starting,
+                    events_processed: Some(0),
+                    errors_count: last.is_some().into(),
+                    last_error: last.map(ToString::to_string),
+                    ..ConnectorHealth::default()
+                })
             })
             .collect()
     };

@@ -7,6 +7,7 @@ use chrono::{DateTime, TimeDelta, Utc};
 use rivven_broker_client::access::hash;
 use rivven_broker_client::pem;
 use rivven_broker_client::tls::Presented;
+use rivven_contract::proxy::ProxyStatus;
 use rivven_operator::names;
 use rivven_sim::Sim;
 use rustls::ServerConfig;
@@ -73,13 +74,17 @@ impl Tls {
     }
 
     /// Returns its part of `/proxy/status`.
-    pub(super) fn status(&self, sim: &Sim, pod: &Value) -> Option<Value> {
+    pub(super) fn status(&self, sim: &Sim, pod: &Value) -> Option<ProxyStatus> {
         let state = self.state(sim, pod)?;
         let files = hash(json!(state.files).to_string().as_bytes());
-        let mut status = json!({ "files": files, "error": state.error });
+        let mut status = ProxyStatus {
+            files,
+            error: state.error,
+            ..ProxyStatus::default()
+        };
         if !state.is_older {
-            status["publicNames"] = json!(true);
-            status["expires"] = json!(state.loaded?.presented.expires());
+            status.public_names = true;
+            status.expires = state.loaded?.presented.expires();
         }
         Some(status)
     }

@@ -4,7 +4,8 @@ use anyhow::{Result, ensure};
 use chrono::{DateTime, Utc};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::offsets::{Missed, Summary};
+use super::Summary;
+use super::offsets::{Missed, summarize};
 use crate::archive::files::{Archive, intact};
 use crate::archive::skipped::Skipped;
 use crate::format::point::sha256;
@@ -128,7 +129,7 @@ impl<'a> Findings<'a> {
         let after = newest.max(known.confirmed.last().copied()).unwrap_or(0);
         let finding = Finding {
             number: Utc::now().timestamp_millis().max(after.saturating_add(1)),
-            records: Summary::of(&missed).records,
+            records: summarize(&missed).records,
             hash: sha256(&content)[..16].to_owned(),
         };
         archive.put(&finding.path(), content.into()).await
@@ -145,7 +146,7 @@ impl<'a> Findings<'a> {
         if !open.is_empty() {
             // Unsaved records and damage need different remedies, so neither may hide the other.
             for finding in open.iter().rev().take(RECENT) {
-                let found = Summary::of(&finding.read(self.archive).await?);
+                let found = summarize(&finding.read(self.archive).await?);
                 if summary.offsets.is_empty() {
                     summary.offsets = found.offsets;
                 }
@@ -164,7 +165,7 @@ impl<'a> Findings<'a> {
         {
             *list += ", and earlier ones";
         }
-        summary.id = Some(newest.id());
+        summary.id = newest.id();
         Ok(Some(summary))
     }
 

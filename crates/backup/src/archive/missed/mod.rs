@@ -8,4 +8,5 @@ mod findings;
 mod offsets;
 
 pub(crate) use findings::{Findings, is_id, without_gaps};
-pub(crate) use offsets::{Missed, Summary};
+pub(crate) use offsets::{Missed, summarize};
+pub(crate) use rivven_contract::backup::Missed as Summary;

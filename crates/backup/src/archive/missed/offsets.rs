@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use chrono::{DateTime, Utc};
+use rivven_contract::backup::Missed as Summary;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::short_list;
@@ -68,42 +69,16 @@ impl fmt::Display for Missed {
     }
 }
 
-/// Short enough for a termination message.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Summary {
-    /// What a person confirms. A restore has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    pub records: u64,
-    /// Of the records that were never saved.
-    pub offsets: String,
-    /// The files that cannot be read, with their offsets.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub damaged: String,
-}
-
-impl Summary {
-    pub(crate) fn of(missed: &[Missed]) -> Self {
-        let (damaged, unsaved): (Vec<_>, Vec<_>) =
-            missed.iter().partition(|it| it.damage.is_some());
-        Self {
-            id: None,
-            records: missed
-                .iter()
-                .map(Missed::records)
-                .fold(0, u64::saturating_add),
-            offsets: short_list(unsaved.iter().map(ToString::to_string)),
-            damaged: short_list(damaged.iter().map(ToString::to_string)),
-        }
-    }
-
-    /// The same as the operator reads it, which has the words for it.
-    pub(crate) fn report(&self) -> rivven_contract::backup::Missed {
-        rivven_contract::backup::Missed {
-            records: self.records,
-            offsets: self.offsets.clone(),
-            damaged: self.damaged.clone(),
-            ..rivven_contract::backup::Missed::default()
-        }
+/// Sums up missed offsets, briefly enough for a termination message.
+pub(crate) fn summarize(missed: &[Missed]) -> Summary {
+    let (damaged, unsaved): (Vec<_>, Vec<_>) = missed.iter().partition(|it| it.damage.is_some());
+    Summary {
+        id: String::new(),
+        records: missed
+            .iter()
+            .map(Missed::records)
+            .fold(0, u64::saturating_add),
+        offsets: short_list(unsaved.iter().map(ToString::to_string)),
+        damaged: short_list(damaged.iter().map(ToString::to_string)),
     }
 }

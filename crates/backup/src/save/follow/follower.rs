@@ -166,16 +166,20 @@ impl Follower {
                 && let Some(complete) = reach.complete
             {
                 let lag = reach.began - complete.max(self.saved.until.unwrap_or(complete));
-                status.recoverable_until = self.saved.until;
-                status.saving_since = self.connected_at;
+                status.report.recoverable_until = self.saved.until;
+                status.report.saving_since = self.connected_at;
                 status.caught_up = (began, reach.began);
                 status.lag = lag.to_std().unwrap_or_default();
-                report("held back", &mut status.held_back, reach.held_back.clone());
+                report(
+                    "held back",
+                    &mut status.report.held_back,
+                    reach.held_back.clone(),
+                );
                 let left_out: Vec<_> = self.saved.unsaved_topics().collect();
-                status.left_out = Some(failure::short_list(left_out.iter()));
+                status.report.left_out = Some(failure::short_list(left_out.iter()));
             }
-            status.owner = owner;
-            report("error", &mut status.error, error);
+            status.report.owner = owner;
+            report("error", &mut status.report.error, error);
         });
         self.last_round = match reach {
             Some(reach) if reach.has_backlog => Round::Continues,
@@ -188,7 +192,7 @@ impl Follower {
     /// Returns the owner with the time of its newest state, and reports its losses. That takes many requests, so it is
     /// repeated only now and then.
     async fn describe_owner(&mut self, refusal: &mut NotOwner) -> Owner {
-        let known = self.status.borrow().owner.clone();
+        let known = self.status.borrow().report.owner.clone();
         if let Some(known) = known.filter(|it| it.uid == refusal.owner.uid)
             && Instant::now() < self.owner_due
         {
@@ -199,7 +203,7 @@ impl Follower {
         {
             self.owner_due = Instant::now() + OWNER_INTERVAL;
             self.status
-                .send_modify(|status| status.times = refusal.times.take());
+                .send_modify(|status| status.set_times(refusal.times.take()));
         }
         refusal.owner.clone()
     }

@@ -4,78 +4,49 @@ use std::time::Duration;
 
 use anyhow::Result;
 use chrono::{DateTime, Utc};
-use rivven_contract::backup::Owner;
-use serde_json::{Value, json};
+use rivven_contract::backup::{FollowerStatus, Times};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::archive::Archive;
-use crate::archive::missed::{Findings, Summary};
+use crate::archive::missed::Findings;
 use crate::archive::superseded::Superseded;
-use crate::failure::Times;
-use crate::format::point::rfc3339;
 use crate::state::loss;
 
 pub(crate) struct Status {
-    pub(super) recoverable_until: Option<DateTime<Utc>>,
+    pub(super) report: FollowerStatus,
     /// When the last successful round began, on both clocks,
     pub(super) caught_up: (Instant, DateTime<Utc>),
     /// and how old the oldest record was by then that it has not saved.
     pub(super) lag: Duration,
-    pub(super) held_back: Option<String>,
-    pub(super) error: Option<String>,
-    pub(super) diverged: Option<String>,
-    pub(super) times: Option<Times>,
-    /// Set while the archive refuses the broker.
-    pub(super) owner: Option<Owner>,
-    /// When the connection of the last successful round was opened.
-    pub(super) saving_since: Option<DateTime<Utc>>,
-    pub(super) superseded: Option<String>,
-    pub(super) missed: Option<Summary>,
-    /// The topics that the broker has and the archive does not.
-    pub(super) left_out: Option<String>,
 }
 
 impl Status {
     pub fn new() -> Self {
         Self {
-            recoverable_until: None,
+            report: FollowerStatus::default(),
             caught_up: (Instant::now(), Utc::now()),
             lag: Duration::ZERO,
-            held_back: None,
-            error: None,
-            diverged: None,
-            times: None,
-            owner: None,
-            saving_since: None,
-            superseded: None,
-            missed: None,
-            left_out: None,
         }
     }
 
+    pub(super) fn set_times(&mut self, times: Option<Times>) {
+        let times = times.map(|it| (it.loss_times, it.noticed_times));
+        (self.report.loss_times, self.report.noticed_times) = times.unzip();
+    }
+
     /// The delay is computed here, so that it also grows while the follower is stalled.
-    pub fn json(&self) -> Value {
+    pub fn now(&self) -> FollowerStatus {
         // The monotonic clock stops while a machine is suspended, and the wall clock can be set back. Too
         // short a delay would let retention delete unsaved records.
         let (instant, time) = self.caught_up;
         let by_wall_clock = (Utc::now() - time).to_std().unwrap_or_default();
         let elapsed = instant.elapsed().max(by_wall_clock);
-        json!({
-            "percent": 0,
-            "recoverableUntil": self.recoverable_until.map(rfc3339),
-            "behindSeconds": (elapsed + self.lag).as_secs(),
-            "heldBack": self.held_back,
-            "error": self.error,
-            "diverged": self.diverged,
-            "lossTimes": self.times.as_ref().map(|it| &it.loss_times),
-            "noticedTimes": self.times.as_ref().map(|it| &it.noticed_times),
-            "owner": self.owner,
-            "savingSince": self.saving_since.map(rfc3339),
-            "superseded": self.superseded,
-            "missed": self.missed,
-            "leftOut": self.left_out,
-        })
+        let behind = (elapsed + self.lag).as_secs();
+        FollowerStatus {
+            behind_seconds: behind.try_into().unwrap_or(u32::MAX),
+            ..self.report.clone()
+        }
     }
 }
 
@@ -96,9 +67,9 @@ impl Reporter<'_> {
         };
         let late = Superseded::report(self.archive).await?;
         self.status.send_modify(|status| {
-            report("diverged", &mut status.diverged, loss);
-            status.times = Some(times);
-            report("superseded", &mut status.superseded, late);
+            report("diverged", &mut status.report.diverged, loss);
+            status.set_times(Some(times));
+            report("superseded", &mut status.report.superseded, late);
         });
         self.missed().await
     }
@@ -109,14 +80,11 @@ impl Reporter<'_> {
         let missed = findings.summary().await?;
         self.status.send_modify(|status| {
             if let Some(new) = missed.as_ref().filter(|it| it.records > 0)
-                && status.missed != missed
+                && status.report.missed != missed
             {
-                eprintln!(
-                    "missed: the archive lacks {}",
-                    new.report().describe_with_cause()
-                );
+                eprintln!("missed: the archive lacks {}", new.describe_with_cause());
             }
-            status.missed = missed;
+            status.report.missed = missed;
         });
         Ok(())
     }
@@ -138,6 +106,6 @@ mod tests {
     fn the_delay_includes_the_time_for_which_the_machine_was_suspended() {
         let mut status = Status::new();
         status.caught_up.1 -= Duration::from_hours(1);
-        assert!(status.json()["behindSeconds"].as_u64().unwrap() >= 3600);
+        assert!(status.now().behind_seconds >= 3600);
     }
 }

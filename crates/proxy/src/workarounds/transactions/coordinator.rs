@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use rivven_broker_client::{Class, Partition, Refused};
+use rivven_contract::proxy::AbortedRanges;
 use rivven_protocol::{Request, Response};
-use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
 use super::allowance::{LARGE, MAX_RANGES_PER_TRANSACTION};
@@ -77,10 +77,14 @@ impl Transactions {
     }
 
     /// For `/health`.
-    pub(crate) fn aborted_ranges(&self) -> Value {
+    pub(crate) fn aborted_ranges(&self) -> AbortedRanges {
         let ledger = self.journal.ledger();
         let most = ledger.aborted_ranges().max_by_key(|(_, ranges)| *ranges);
-        json!({"count": ledger.size(), "limit": LARGE, "topic": most.map(|(topic, _)| topic)})
+        AbortedRanges {
+            count: ledger.size() as u64,
+            limit: LARGE as u64,
+            topic: most.map(|(topic, _)| topic.clone()),
+        }
     }
 
     pub(crate) fn damage(&self) -> Option<Loss> {

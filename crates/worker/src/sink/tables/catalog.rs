@@ -192,7 +192,7 @@ impl Catalog {
             StaleTable { table, cause }
         });
         if let Some(status) = self.status.get() {
-            status.lock().stale_tables =
+            status.lock().health.stale_tables =
                 tables.values().filter_map(|it| it.stale.clone()).collect();
         }
     }

@@ -454,7 +454,7 @@ impl Dispatcher<'_> {
         self.registry.report(table, rows, waiting_for);
         let mut report = self.context.status.lock();
         report.log_offset = Some(LogOffset::new(&state.position.file, state.position.offset));
-        report.log_position = state
+        report.health.log_position = state
             .gtid_only_until
             .is_none()
             .then(|| state.position.to_string());

@@ -295,7 +295,7 @@ async fn publish_rows(
         if let Some(copy) = dispatcher.registry.copy_mut(name) {
             copy.rows += 1;
         }
-        if let Some(copy) = &mut dispatcher.context.status.lock().copy {
+        if let Some(copy) = &mut dispatcher.context.status.lock().health.copy {
             copy.rows += 1;
         }
     }

@@ -270,7 +270,7 @@ fn comes_from_database(error: &anyhow::Error) -> bool {
 #[async_trait]
 impl Connector for Mysql {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
-        context.status.lock().log_position = None;
+        context.status.lock().health.log_position = None;
         if !self.is_finite() {
             note_missing_topics(context, &self.cdc).await?;
         }

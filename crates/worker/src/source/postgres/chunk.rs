@@ -224,7 +224,7 @@ impl Chunk {
             let is_locked = result
                 .as_ref()
                 .is_err_and(|error| error.sqlstate() == LOCK_NOT_AVAILABLE);
-            if let Some(copy) = &mut context.status.lock().copy {
+            if let Some(copy) = &mut context.status.lock().health.copy {
                 copy.waiting_for = is_locked.then(|| UNLOCK.to_owned());
             }
             if !is_locked {

@@ -261,7 +261,7 @@ impl Copier {
         let mut rows = tables.registry.state(&name).copy().map_or(0, |it| it.rows);
         let count = || {
             rows += 1;
-            if let Some(copy) = &mut context.status.lock().copy {
+            if let Some(copy) = &mut context.status.lock().health.copy {
                 copy.rows = rows;
             }
         };

@@ -56,7 +56,7 @@ pub(crate) async fn copy(
     for (index, table) in tables.iter().enumerate() {
         let name = table.rule.name();
         tracing::info!("copying the rows of {name}");
-        context.status.lock().copy = Some(CopyProgress {
+        context.status.lock().health.copy = Some(CopyProgress {
             table: name.clone(),
             rows: 0,
             estimated_rows: table.description.estimated_rows,
@@ -64,7 +64,7 @@ pub(crate) async fn copy(
             waiting_for: None,
         });
         let report = |rows: u64, waiting_for: Option<&str>| {
-            if let Some(copy) = &mut context.status.lock().copy {
+            if let Some(copy) = &mut context.status.lock().health.copy {
                 copy.rows += rows;
                 copy.waiting_for = waiting_for.map(str::to_owned);
             }
@@ -114,6 +114,6 @@ pub(crate) async fn copy(
     session.close().await;
     snapshot_holder.close().await?;
     publisher.check(Check::Full).await?;
-    context.status.lock().copy = None;
+    context.status.lock().health.copy = None;
     Ok(())
 }

@@ -201,7 +201,7 @@ impl Postgres {
 #[async_trait]
 impl Connector for Postgres {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
-        context.status.lock().log_position = None;
+        context.status.lock().health.log_position = None;
         if !self.is_finite() {
             note_missing_topics(context, &self.cdc).await?;
         }
@@ -250,7 +250,10 @@ impl Connector for Postgres {
                 });
                 {
                     let mut report = context.status.lock();
-                    (report.retained_wal_bytes, report.replay_wal_bytes) = split.unzip();
+                    (
+                        report.health.retained_wal_bytes,
+                        report.health.replay_wal_bytes,
+                    ) = split.unzip();
                 }
                 // This check runs here, because PostgreSQL refuses the application's updates even while the
                 // stream is stopped or behind.

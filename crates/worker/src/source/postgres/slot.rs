@@ -119,7 +119,7 @@ async fn report_waiting(context: &Context, config: &Config, tables: &[CapturedTa
             && reported.replace(transaction.clone()).as_ref() != Some(&transaction)
         {
             tracing::warn!("the new slot waits for {transaction}");
-            context.status.lock().copy = tables.first().map(|table| CopyProgress {
+            context.status.lock().health.copy = tables.first().map(|table| CopyProgress {
                 table: table.rule.name(),
                 rows: 0,
                 estimated_rows: table.description.estimated_rows,

@@ -224,7 +224,7 @@ impl Stream<'_> {
         self.copier.report(&self.tables);
         let position = self.tables.progress.processed_lsn;
         let mut report = self.tables.context.status.lock();
-        report.log_position = self.has_applied_catalog.then(|| position.to_string());
+        report.health.log_position = self.has_applied_catalog.then(|| position.to_string());
         report.log_offset = Some(LogOffset::new("", position.0));
         Ok(())
     }

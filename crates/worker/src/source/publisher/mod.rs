@@ -268,7 +268,8 @@ impl Publisher {
         if let Some(logged_at) = self.logged_at.take() {
             // Negative if the database's clock is ahead.
             let seconds = Utc::now().signed_duration_since(logged_at).num_seconds();
-            self.context.status.lock().lag_seconds = Some(u64::try_from(seconds).unwrap_or(0));
+            self.context.status.lock().health.lag_seconds =
+                Some(u64::try_from(seconds).unwrap_or(0));
         }
         Ok(())
     }

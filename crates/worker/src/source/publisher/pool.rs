@@ -230,7 +230,14 @@ impl Pool {
                 let before = state.queue.acknowledged;
                 state.queue.acknowledge(batch);
                 // Only records without a gap before them count, because datagen resumes there.
-                self.context.status.lock().events_processed += state.queue.acknowledged - before;
+                let acknowledged = state.queue.acknowledged - before;
+                *self
+                    .context
+                    .status
+                    .lock()
+                    .health
+                    .events_processed
+                    .get_or_insert(0) += acknowledged;
             }
             Err(error) => {
                 let mut failed = std::mem::take(&mut state.retries);

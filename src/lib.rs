@@ -32,4 +32,4 @@ mod user;
 
 pub use k8s::write::executor::{Executor, MayWrite};
 pub use observer::Observer;
-pub use shared::evidence;
+pub use shared::{canary, evidence, rebuild};

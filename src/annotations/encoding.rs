@@ -12,12 +12,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-pub(crate) struct Annotation<E> {
+pub struct Annotation<E> {
     pub key: &'static str,
     encoding: PhantomData<fn() -> E>,
 }
 
-pub(crate) trait Encoding {
+pub trait Encoding {
     const NAME: &str;
     type Stored: ?Sized;
     type Loaded<'a>;
@@ -27,13 +27,13 @@ pub(crate) trait Encoding {
     fn decode(text: Option<&String>) -> Self::Loaded<'_>;
 }
 
-pub(crate) struct Text;
+pub struct Text;
 /// An empty value counts as absent.
-pub(crate) struct NonEmpty;
-pub(crate) struct Flag;
-pub(crate) struct Time;
-pub(crate) struct Number<T>(PhantomData<T>);
-pub(crate) struct Json<T = ()>(PhantomData<T>);
+pub struct NonEmpty;
+pub struct Flag;
+pub struct Time;
+pub struct Number<T>(PhantomData<T>);
+pub struct Json<T = ()>(PhantomData<T>);
 
 impl Encoding for Text {
     const NAME: &str = "text";
@@ -155,7 +155,7 @@ impl<E> fmt::Display for Annotation<E> {
 }
 
 /// The annotations of an object, typed or as JSON.
-pub(crate) trait Annotations {
+pub trait Annotations {
     fn text(&self, key: &str) -> Option<&String>;
 
     /// In JSON, `None` becomes the null that removes an annotation in a merge patch.

@@ -6,13 +6,15 @@ mod encoding;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use rivven_contract::keys;
 use rivven_fsm::Kind;
 use rivven_fsm::change::Halt;
 use rivven_fsm::change::release::UpgradeFrom;
 use rivven_fsm::status::{Ignored, Record};
 use serde_json::Value;
 
-pub(crate) use self::encoding::{Annotation, Annotations, Encoding, Json, Text};
+pub use self::encoding::Annotations;
+pub(crate) use self::encoding::{Annotation, Encoding, Json, Text};
 use self::encoding::{Flag, NonEmpty, Number, Time};
 
 /// What a person does with an annotation.
@@ -44,8 +46,8 @@ struct Declaration {
 }
 
 macro_rules! annotations {
-    ($($name:ident: $encoding:ty = $key:literal, on $holder:literal, $role:ident $(, $copied:ident)?, $content:literal;)+) => {
-        $(pub(crate) const $name: Annotation<$encoding> = Annotation::new($key);)+
+    ($($name:ident: $encoding:ty = $key:expr, on $holder:literal, $role:ident $(, $copied:ident)?, $content:literal;)+) => {
+        $(pub const $name: Annotation<$encoding> = Annotation::new($key);)+
 
         const ALL: &[Declaration] = &[$(Declaration {
             key: $key,
@@ -60,9 +62,9 @@ macro_rules! annotations {
 
 // A plain `Json` gets its type from the module that declares that type, with `Annotation::holding`.
 annotations! {
-    CONFIRM_GAPS: Text = "rivven.io/confirm-gaps", on "RivvenBackup", Confirmation, copied,
+    CONFIRM_GAPS: Text = keys::CONFIRM_GAPS, on "RivvenBackup", Confirmation, copied,
         "the newest gap whose records a person has accepted as lost";
-    CONFIRM_LOSS: Text = "rivven.io/confirm-loss", on "RivvenBackup, RivvenCluster, RivvenConnect", Confirmation, copied,
+    CONFIRM_LOSS: Text = keys::CONFIRM_LOSS, on "RivvenBackup, RivvenCluster, RivvenConnect", Confirmation, copied,
         "the ids of the confirmed losses, separated by commas; on a backup, the protected restore points that may expire";
     LAST_BACKUP: Json = "rivven.io/last-backup", on "RivvenBackup", Record, copied,
         "the last success. It is ignored if it is from the future, or of another object or archive. A backup without `schedule` does not run again while it counts";
@@ -82,9 +84,9 @@ annotations! {
         "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, the `suffix` of its name, since when it is gone, which container refused a write, and which pod was replaced for that. Also the canary of another cluster that the volume has instead, or since when that volume is accepted, and the PersistentVolume that last had the records. Also a lower bound of the canary's `end` offset, the container that was last `compared` with it, and whether a recovery is replacing the volume";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
         "what a build of its own can do";
-    CONFIRM_DAMAGE: Text = "rivven.io/confirm-damage", on "RivvenCluster, RivvenRestore", Confirmation, copied,
+    CONFIRM_DAMAGE: Text = keys::CONFIRM_DAMAGE, on "RivvenCluster, RivvenRestore", Confirmation, copied,
         "the id of the damage that a person has accepted: to a cluster's volume, or to the files that a restore needs";
-    CONFIRM_OPEN: Number<i64> = "rivven.io/confirm-open", on "RivvenCluster", Confirmation, copied,
+    CONFIRM_OPEN: Number<i64> = keys::CONFIRM_OPEN, on "RivvenCluster", Confirmation, copied,
         "the value of `rivven.io/logins-ended` that a person has accepted";
     CONNECT_TOPICS: Json = "rivven.io/connect-topics", on "RivvenCluster", Record,
         "the topics that were lately created for connects, each with the connect's namespace and the time";
@@ -126,9 +128,9 @@ annotations! {
         "a changed value restarts the pods; an empty one withdraws a restart that has not begun";
     RESTART_NOW: Text = "rivven.io/restart-now", on "RivvenCluster, pod of a broker", RecordedRequest, copied,
         "this restart ignores maintenance windows. On a pod, it is not recorded";
-    CONFIRM_MOVE: Number<i64> = "rivven.io/confirm-move", on "RivvenConnect", Confirmation, copied,
+    CONFIRM_MOVE: Number<i64> = keys::CONFIRM_MOVE, on "RivvenConnect", Confirmation, copied,
         "the generation whose `clusterRef` applies although sinks have not delivered all records";
-    CONFIRM_SLOTS: Text = "rivven.io/confirm-slots", on "RivvenConnect", Confirmation, copied,
+    CONFIRM_SLOTS: Text = keys::CONFIRM_SLOTS, on "RivvenConnect", Confirmation, copied,
         "the ids of the unread replication slots that are no longer reported";
     UNDELIVERED: Json = "rivven.io/undelivered", on "RivvenConnect", Record, copied,
         "the unacknowledged records that each sink has lost to retention, and the offsets that were counted. Retention writes it before it deletes them";
@@ -146,7 +148,7 @@ annotations! {
         "first partition that the object has added. From it on, records from before that time are those of a deleted topic";
     TOPIC_MADE_AT: Number<i64> = "rivven.io/topic-made-at", on "RivvenTopic", Record, copied,
         "time by the broker's clock (milliseconds since 1970) at which the topic was made, if it then held records of a deleted topic of its name";
-    REVOKE: NonEmpty = "rivven.io/revoke", on "RivvenUser", RecordedRequest,
+    REVOKE: NonEmpty = keys::REVOKE, on "RivvenUser", RecordedRequest,
         "a changed value replaces its password, and ends all earlier ones without a grace period";
     ROTATE: NonEmpty = "rivven.io/rotate", on "RivvenUser", RecordedRequest,
         "a changed value rotates its generated password";

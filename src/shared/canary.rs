@@ -28,7 +28,7 @@ pub(crate) struct Record {
 
 pub(crate) const RECORD: Annotation<Json<Record>> = annotations::CANARY.holding();
 
-pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
+pub fn recorded(cluster: &RivvenCluster) -> State {
     let annotation = cluster.annotations().load(RECORD);
     let own = annotation.filter(|annotation| annotation.cluster == cluster.metadata.uid);
     own.map(|annotation| annotation.state).unwrap_or_default()

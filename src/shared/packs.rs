@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kube::ResourceExt;
+use rivven_contract::keys;
 use rivven_fsm::Kind;
 use rivven_fsm::connect::Subscription;
 use rivven_fsm::status::{self, Confirmation};
@@ -67,7 +68,7 @@ pub(crate) fn in_topic(caches: &Caches, target: (&str, &str), topic: &str) -> Op
     let removal = removals.min().or(is_recorded.then(String::new))?;
     let confirmation = match record_id(&cluster.metadata, status::Record::PackedTopics) {
         Some(id) => {
-            let command = Confirmation::set(Confirmation::LOSS, &id).command(Kind::Cluster, target);
+            let command = Confirmation::set(keys::CONFIRM_LOSS, &id).command(Kind::Cluster, target);
             format!("when the last pack has expired, run `{command}`")
         }
         None => "wait until the last pack has expired".to_owned(),

@@ -12,7 +12,7 @@ use crate::api::RivvenCluster;
 /// The annotation `rivven.io/rebuild-state`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct State {
+pub struct State {
     /// The uid of the cluster. An annotation that was copied with a manifest does not count.
     pub cluster: Option<String>,
     #[serde(flatten)]
@@ -35,7 +35,7 @@ pub(crate) struct State {
 
 pub(crate) const STATE: Annotation<Json<State>> = annotations::REBUILD_STATE.holding();
 
-pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
+pub fn recorded(cluster: &RivvenCluster) -> State {
     let state = cluster.annotations().load(STATE);
     state
         .filter(|state| state.cluster == cluster.metadata.uid)
@@ -46,7 +46,7 @@ pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
 }
 
 /// Returns what `kubectl rivven recover` has begun on a cluster.
-pub(crate) fn recovery(cluster: &RivvenCluster) -> Option<Record> {
+pub fn recovery(cluster: &RivvenCluster) -> Option<Record> {
     const RECOVERY: Annotation<Json<Record>> = annotations::RECOVERY.holding();
     let record = cluster.annotations().load(RECOVERY);
     record.filter(|it| it.is_valid_for(&cluster.uid().unwrap_or_default()))

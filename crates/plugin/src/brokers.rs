@@ -8,6 +8,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use kube::api::{Api, ListParams};
 use kube::{Resource, ResourceExt};
+use rivven_operator::annotations::{self, Annotations};
 use rivven_operator::names;
 
 use crate::server::{Error, Server};
@@ -17,7 +18,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Whether the proxy in a broker's pod checks logins.
 pub(crate) fn checks_logins(pod: &Pod) -> bool {
-    pod.annotations().contains_key("rivven.io/logins")
+    pod.annotations().has(annotations::LOGINS)
 }
 
 /// Selects the objects of one cluster, or of all clusters.

@@ -1,16 +1,14 @@
 //! The record that a rehearsal leaves on its backup.
 
 use chrono::{DateTime, Utc};
+use rivven_operator::annotations::LAST_REHEARSAL;
 use serde_json::Value;
-
-/// The annotation of a backup with the time of its last successful rehearsal.
-pub const LAST_REHEARSAL: &str = "rivven.io/last-rehearsal";
 
 /// When a rehearsal of this backup last succeeded.
 pub fn last_rehearsal(backup: &Value) -> Option<DateTime<Utc>> {
     // `kubectl replace` removes the annotation, but not the operator's copy in the status.
     let times = [
-        &backup["metadata"]["annotations"][LAST_REHEARSAL],
+        &backup["metadata"]["annotations"][LAST_REHEARSAL.key],
         &backup["status"]["lastRehearsal"],
     ];
     times

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::ResourceExt;
 use rivven_broker_client::tls::{Identity, Presented, client_config};
+use rivven_operator::annotations::TLS_PROXY;
 use rivven_operator::names;
 use rustls::pki_types::ServerName;
 use tokio::io::DuplexStream;
@@ -13,9 +14,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::server::{Error, Server};
-
-/// The annotation of a pod whose proxy terminates TLS.
-const TLS_PROXY: &str = "rivven.io/tls-proxy";
 
 /// The TLS settings for one broker.
 pub struct Tls {
@@ -34,7 +32,7 @@ impl Tls {
         identity: Option<&Identity>,
     ) -> Result<Option<Self>> {
         let has = |annotation| pod.annotations().contains_key(annotation);
-        if !has(names::CERTIFICATE_HASH) && !has(TLS_PROXY) {
+        if !has(names::CERTIFICATE_HASH) && !has(TLS_PROXY.key) {
             return Ok(None);
         }
         let name = names::config_map(cluster);

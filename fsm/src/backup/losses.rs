@@ -1,6 +1,7 @@
 //! Reports what the broker or the archive has lost.
 
 use rivven_contract::backup::{LossTimes, Missed, Owner};
+use rivven_contract::keys;
 use rivven_contract::shell;
 
 use crate::phase::Kind;
@@ -17,7 +18,7 @@ pub(super) fn protected_points(
         return None;
     }
     let points = protected.join(",");
-    let confirmation = Confirmation::set(Confirmation::LOSS, &points);
+    let confirmation = Confirmation::set(keys::CONFIRM_LOSS, &points);
     let command = confirmation.command(Kind::Backup, backup);
     // The journal continues a restore point, so a restore of the point alone would drop saved records.
     let state = |point: &String| match times.get(point) {
@@ -38,7 +39,7 @@ pub(super) fn protected_points(
 }
 
 pub(super) fn missed_records(missed: &Missed, backup: (&str, &str)) -> Option<Finding> {
-    let confirmation = Confirmation::set(Confirmation::GAPS, &missed.id);
+    let confirmation = Confirmation::set(keys::CONFIRM_GAPS, &missed.id);
     let command = confirmation.command(Kind::Backup, backup);
     let seen = format!("the archive lacks {}", missed.describe_with_cause());
     let finding = Finding::warning(Reason::RecordsNotSaved, [seen])?

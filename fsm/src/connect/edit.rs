@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use rivven_contract::keys;
+
 use super::connector::{Connector, Role};
 use super::guards::GUARD_TABLE;
 use super::observation::{
@@ -70,7 +72,7 @@ impl Hold {
             Self::Refused(refusal) => refusal.clone(),
             Self::Target(cluster) => cluster.describe(meta, "connects").into(),
             Self::Draining { why, generation } => {
-                let confirmation = Confirmation::set(Confirmation::MOVE, &generation.to_string());
+                let confirmation = Confirmation::set(keys::CONFIRM_MOVE, &generation.to_string());
                 let command = confirmation.command(Kind::Connect, meta.key());
                 let seen = format!(
                     "clusterRef: the sources stay stopped until the sinks have delivered the records of the previous cluster, and {why}"

@@ -1,5 +1,7 @@
 //! What a connect reports without any effect on its steps.
 
+use rivven_contract::keys;
+
 use super::stale::StaleTables;
 use super::subscription::SharedGroups;
 use crate::phase::{Kind, Phase};
@@ -72,7 +74,7 @@ impl AbandonedSlots {
         if self.ids.is_empty() {
             return Some(finding);
         }
-        let confirmation = Confirmation::set(Confirmation::SLOTS, &self.ids.join(","));
+        let confirmation = Confirmation::set(keys::CONFIRM_SLOTS, &self.ids.join(","));
         let command = confirmation.command(Kind::Connect, meta.key());
         let finding = finding.with_action(format!("`{command}` ends this report"));
         Some(finding.confirmed_by(confirmation))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use rivven_contract::keys;
 
 use super::steps::ReconcileStep;
 use crate::phase::{Kind, Phase};
@@ -50,7 +51,7 @@ impl Meta {
     /// Returns the confirmation that erases a record. `None`: the object does not have that record yet.
     pub fn confirmation(&self, record: Record) -> Option<Confirmation> {
         let id = self.record_ids.get(&record)?;
-        Some(Confirmation::set(Confirmation::LOSS, id))
+        Some(Confirmation::set(keys::CONFIRM_LOSS, id))
     }
 
     pub(crate) fn is_confirmed(&self, loss_id: &str) -> bool {

@@ -14,13 +14,6 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    pub const DAMAGE: &str = "rivven.io/confirm-damage";
-    pub const OPEN: &str = "rivven.io/confirm-open";
-    pub const LOSS: &str = "rivven.io/confirm-loss";
-    pub const GAPS: &str = "rivven.io/confirm-gaps";
-    pub const MOVE: &str = "rivven.io/confirm-move";
-    pub const SLOTS: &str = "rivven.io/confirm-slots";
-
     pub fn set(annotation: &'static str, id: &str) -> Self {
         Self {
             annotation,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chrono::SecondsFormat;
+use rivven_contract::keys;
 
 use super::guards::{deletion_obstacle, secret_obstacle};
 use super::observation::{Observation, Rotation};
@@ -65,10 +66,7 @@ fn unusable_password(observed: &Observation) -> Option<Cause> {
 fn waiting_revocation(observed: &Observation) -> Option<Ignored> {
     let needs = "a new password in the Secret of passwordSecretRef, and until then the old password is still valid";
     Ignored::protection(
-        observed
-            .password
-            .revocation_waits
-            .then_some("rivven.io/revoke"),
+        observed.password.revocation_waits.then_some(keys::REVOKE),
         needs,
     )
 }

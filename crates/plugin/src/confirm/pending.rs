@@ -2,8 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use rivven_contract::keys;
 use rivven_fsm::Kind;
-use rivven_fsm::status::{Confirmation, Reason};
+use rivven_fsm::status::Reason;
 use serde_json::Value;
 
 /// How an annotation confirms a report.
@@ -32,7 +33,7 @@ const fn damaged_files(kind: Kind) -> Rule {
     Rule {
         kind,
         reasons: &[Reason::RestoreFailed],
-        annotation: Confirmation::DAMAGE,
+        annotation: keys::CONFIRM_DAMAGE,
         method: Method::Set,
         before: "If you have intact copies of these files, put them back and do not confirm: docs/protect/restore.md#pass-damaged-files",
         effect: "The restore starts again, without the records of these files. Deleted keys can return, and CDC tables need a new copy.",
@@ -43,7 +44,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::RecordsGone],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "If the report names another volume, check that it has your newest records. If the broker started empty, recover its records as the report says, and do not confirm: docs/repair/recover.md",
         effect: "The records on the volume stay until they expire. The operator creates the missing topics again, empty, and backups are pruned again.",
@@ -51,7 +52,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::VolumeLost],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "If the old volume or a backup has the records, recover them as the report says, and do not confirm: docs/repair/recover.md",
         effect: "An empty broker starts, and its offsets begin at 0 again. Consumers that keep their own offsets skip its first records.",
@@ -59,7 +60,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::MembershipLost],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "If the old volumes still exist, bind them again and do not confirm.",
         effect: "The brokers form a new, empty cluster.",
@@ -67,7 +68,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::RecordsLost],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "Publish the missing records again if you can.",
         effect: "Records and restore points expire again.",
@@ -79,7 +80,7 @@ const RULES: &[Rule] = &[
             Reason::NothingRestored,
             Reason::RestoreIncomplete,
         ],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "Check the restored records, and raise the retention of the topics whose old records you need.",
         effect: "Retention applies again, and deletes the restored records that have expired.",
@@ -87,7 +88,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::VolumeDamaged],
-        annotation: Confirmation::DAMAGE,
+        annotation: keys::CONFIRM_DAMAGE,
         method: Method::Set,
         before: "Repair what the report names: docs/repair/power-cuts.md",
         effect: "This damage is no longer reported.",
@@ -95,7 +96,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::LoginsEnded],
-        annotation: Confirmation::OPEN,
+        annotation: keys::CONFIRM_OPEN,
         method: Method::Set,
         before: "If that was a mistake, put `auth` back as it was and do not confirm.",
         effect: "The cluster stays without logins. Turning them on again needs `auth.mode`.",
@@ -103,7 +104,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::CaLost],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "If you have a copy of the CA's Secret, restore it and do not confirm: docs/run/tls.md#a-secret-is-lost",
         effect: "The operator creates a new CA and certificate. Clients cannot connect until they have that CA.",
@@ -111,7 +112,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::CaReplaced],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "Give all clients the new CA, or a certificate of it.",
         effect: "This replacement is no longer reported.",
@@ -119,7 +120,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Backup,
         reasons: &[Reason::RecordsGone],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "Recover what you need, because the archive may hold the only copy: docs/repair/recover.md",
         effect: "These restore points expire like any other.",
@@ -127,7 +128,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Backup,
         reasons: &[Reason::RecordsNotSaved],
-        annotation: Confirmation::GAPS,
+        annotation: keys::CONFIRM_GAPS,
         method: Method::Set,
         before: "If records expired unsaved, keep them longer, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one.",
         effect: "This gap and earlier ones are no longer reported, and restore points with damaged files expire like any other.",
@@ -135,7 +136,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Connect,
         reasons: &[Reason::UndeliveredRecordsDeleted],
-        annotation: Confirmation::LOSS,
+        annotation: keys::CONFIRM_LOSS,
         method: Method::Append,
         before: "Fix the sink, and deliver the records from a backup if you can: docs/on-call.md#a-sink-loses-records",
         effect: "These records are no longer reported.",
@@ -143,7 +144,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Connect,
         reasons: &[Reason::ReplicationSlotKept],
-        annotation: Confirmation::SLOTS,
+        annotation: keys::CONFIRM_SLOTS,
         method: Method::Append,
         before: "Drop the slot in PostgreSQL, unless its source will return: docs/pipelines/connectors.md#replication-slots",
         effect: "These slots are no longer reported. One that still exists keeps filling the database's disk.",
@@ -151,7 +152,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Connect,
         reasons: &[Reason::SinksDraining],
-        annotation: Confirmation::MOVE,
+        annotation: keys::CONFIRM_MOVE,
         method: Method::Set,
         before: "Wait for the sinks, or set `clusterRef` back and fix them.",
         effect: "The workers move to the new cluster. The remaining records of the previous one are not delivered.",

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use rivven_contract::versions::NEWEST;
+use rivven_operator::annotations::{self, Annotations};
 use rivven_operator::api::security::{AuthMechanism, AuthMode, AuthSpec};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenConnect};
 use rivven_operator::connect::render::is_shipped;
@@ -15,7 +16,6 @@ use crate::server::{Error, Server, name_of};
 use crate::text::{plain, width, wrapped};
 
 /// The annotation on the ConfigMap of a connect that runs the bundled worker.
-const BUNDLED_WORKER: &str = "rivven.io/bundled-worker";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -168,7 +168,7 @@ fn refers_to(connect: &Value, cluster: &RivvenCluster) -> bool {
 async fn resolve_image(server: &Server, connect: &mut Value) {
     let maps = kube::Api::<ConfigMap>::namespaced(server.client.clone(), namespace_of(connect));
     let map = maps.get(&names::connect_config(name_of(connect))).await;
-    if map.is_ok_and(|map| map.annotations().contains_key(BUNDLED_WORKER)) {
+    if map.is_ok_and(|map| map.annotations().has(annotations::BUNDLED_WORKER)) {
         connect["spec"]["image"] = "bundled".into();
     }
 }

@@ -21,6 +21,7 @@ use rivven_fsm::Phase;
 use rivven_fsm::cluster::forecast::{self, Event, Forecast};
 use rivven_fsm::cluster::{Object, Observation, Step};
 use rivven_fsm::status::{Cause, Finding, Reason};
+use rivven_operator::annotations::{self, Annotations};
 use rivven_operator::api::{BlockedBy, RivvenCluster, RivvenClusterSpec};
 use rivven_operator::{names, offline};
 use serde_json::{Value, json};
@@ -148,10 +149,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         .as_ref()
         .filter(|running| running.spec.replicas == 1)
         && refusals.is_empty()
-        && after
-            .annotations()
-            .get("rivven.io/skip-pod-check")
-            .is_none_or(|skip| skip != "true")
+        && !after.annotations().load(annotations::SKIP_POD_CHECK)
     {
         let problem = nodes::problem(server, &running.spec, &after.spec).await;
         refusals.extend(problem.map(|why| Cause::new(Reason::NoNodeFits, why)));

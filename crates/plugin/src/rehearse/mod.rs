@@ -14,6 +14,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use kube::api::ListParams;
 use rivven_contract::backup::Compared;
+use rivven_operator::annotations::LAST_REHEARSAL;
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::broker::capabilities::without_restore;
 use rivven_operator::names::REHEARSAL_OF;
@@ -21,7 +22,6 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::interrupt;
-use crate::rehearsal::LAST_REHEARSAL;
 use crate::server::{Error, Server, Target, name_of, typed};
 use crate::text::count;
 use crate::{backup, duration, name};
@@ -203,8 +203,7 @@ async fn conclude(
             }
             let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
             // Require the same uid, because a recreated backup may use another archive.
-            let metadata =
-                json!({ "uid": backup["metadata"]["uid"], "annotations": { LAST_REHEARSAL: now } });
+            let metadata = json!({ "uid": backup["metadata"]["uid"], "annotations": { LAST_REHEARSAL.key: now } });
             server
                 .merge::<RivvenBackup>(name_of(backup), &json!({ "metadata": metadata }))
                 .await?;

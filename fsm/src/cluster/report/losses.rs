@@ -1,5 +1,7 @@
 //! Reports brokers that have started without their records, in every phase, until a person confirms it.
 
+use rivven_contract::keys;
+
 use super::copies;
 use crate::cluster::observation::{Observation, canary};
 use crate::cluster::plan::{Plan, formation};
@@ -16,7 +18,7 @@ pub(crate) fn records_gone(observed: &Observation, reason: Reason) -> Option<Fin
         // The broker is up and is not probed, so the cluster no longer has a canary.
         return None;
     }
-    let confirmation = Confirmation::set(Confirmation::LOSS, &state.loss_id(&observed.meta)?);
+    let confirmation = Confirmation::set(keys::CONFIRM_LOSS, &state.loss_id(&observed.meta)?);
     let confirm = command(&confirmation, observed);
     let (seen, action) = match state.found_instead {
         Some(topic) => (
@@ -58,7 +60,7 @@ pub(crate) fn volume_lost(observed: &Observation, cause: &Finding) -> Option<Fin
         return None;
     }
     let confirmation =
-        Confirmation::set(Confirmation::LOSS, &rebuild.stage.loss_id(&observed.meta)?);
+        Confirmation::set(keys::CONFIRM_LOSS, &rebuild.stage.loss_id(&observed.meta)?);
     let action = format!(
         "{}; to give the records up and start an empty broker, which reuses their offsets: {}",
         copies::after_lost_volume(observed),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rivven_contract::keys;
+
 use super::{compaction, limits};
 use crate::access;
 use crate::cluster::observation::diagnosis::{Health, diagnose};
@@ -202,7 +204,7 @@ fn damaged_volume(observed: &Observation) -> Option<Finding> {
     let id = observed.storage.check.damage_id.as_ref();
     let finding = Finding::warning(Reason::VolumeDamaged, &observed.storage.check.damaged)?
         .with_summary("a power cut has hidden records or reused offsets")
-        .confirmed_by(id.map(|id| Confirmation::set(Confirmation::DAMAGE, id)));
+        .confirmed_by(id.map(|id| Confirmation::set(keys::CONFIRM_DAMAGE, id)));
     Some(finding)
 }
 
@@ -292,7 +294,7 @@ fn ended_logins(observed: &Observation) -> Option<Finding> {
     )?
     .with_summary(OPEN)
     .with_action(format!("to confirm that: {command}"))
-    .confirmed_by(id.map(|id| Confirmation::set(Confirmation::OPEN, id)));
+    .confirmed_by(id.map(|id| Confirmation::set(keys::CONFIRM_OPEN, id)));
     Some(finding)
 }
 

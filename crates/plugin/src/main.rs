@@ -1,6 +1,5 @@
 //! `kubectl rivven`: shows the status of clusters and their dependent resources, and suggests fixes.
 
-mod annotations;
 mod args;
 mod backup;
 mod brokers;
@@ -11,10 +10,12 @@ mod complete;
 mod confirm;
 mod dashboard;
 mod duration;
+mod facts;
 mod guest;
 mod help;
 mod interrupt;
 mod kubeconfig;
+mod lenient;
 mod logs;
 mod metrics;
 mod name;

@@ -3,15 +3,17 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use rivven_fsm::status::Reason;
+use rivven_operator::annotations::{Annotations, REBUILD};
 use rivven_operator::api::RivvenCluster;
 use rivven_operator::names;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::annotations::{REBUILD, has_blank_volume};
 use crate::change::what_follows;
-use crate::server::{Error, Server, Target, name_of};
+use crate::facts::{self, Reports, has_blank_volume, shortfall};
+use crate::server::{Error, Server, Target};
 use crate::text::{plain, say};
-use crate::{args, name};
+use crate::{args, lenient, name};
 
 const RETRIES: u32 = 5;
 
@@ -32,14 +34,15 @@ pub async fn run(args: &RebuildArgs, target: &Target) -> Result<ExitCode, Error>
     let name = &args.name;
     let request = args.until.as_deref().unwrap_or("latest");
     let mut conflicts = 0;
-    let cluster = loop {
-        let cluster = server.cluster(name).await?;
+    let (object, cluster) = loop {
+        let object = server.cluster(name).await?;
+        let cluster: RivvenCluster = lenient::read(object.clone())?;
         allowed(&cluster).map_err(Error::Usage)?;
         // Require this version: a request set after the volume is back would apply to the next loss.
-        let version = &cluster["metadata"]["resourceVersion"];
-        let patch = json!({ "metadata": { "resourceVersion": version, "annotations": { REBUILD: request } } });
+        let version = &cluster.metadata.resource_version;
+        let patch = json!({ "metadata": { "resourceVersion": version, "annotations": { REBUILD.key: request } } });
         match server.merge::<RivvenCluster>(name, &patch).await {
-            Ok(()) => break cluster,
+            Ok(()) => break (object, cluster),
             Err(kube::Error::Api(status)) if status.code == 409 && conflicts < RETRIES => {
                 conflicts += 1;
             }
@@ -47,8 +50,8 @@ pub async fn run(args: &RebuildArgs, target: &Target) -> Result<ExitCode, Error>
         }
     };
     // An automatic rebuild has no annotation, and restores up to the newest record.
-    let automatic = (cluster["status"]["reason"] == "RestoreFailed").then_some("latest");
-    let earlier = cluster["metadata"]["annotations"][REBUILD].as_str();
+    let automatic = cluster.reports(Reason::RestoreFailed).then_some("latest");
+    let earlier = cluster.metadata.load(REBUILD).map(String::as_str);
     if earlier.or(automatic) == Some(request) {
         say(&format!(
             "This rebuild was already requested or started. To repeat a failed one: kubectl delete job {}",
@@ -63,35 +66,28 @@ pub async fn run(args: &RebuildArgs, target: &Target) -> Result<ExitCode, Error>
     if let Some(message) = shortfall(&cluster) {
         say(&format!("Warning: {}", plain(message)))?;
     }
-    what_follows(&cluster)
+    what_follows(&object)
 }
 
-/// What the rebuild does not bring back, such as the topics that the backup leaves out.
-fn shortfall(cluster: &Value) -> Option<&str> {
-    let mut conditions = cluster["status"]["conditions"].as_array()?.iter();
-    conditions.find(|it| it["type"] == "RebuildComplete" && it["status"] == "False")?["message"]
-        .as_str()
-}
-
-fn allowed(cluster: &Value) -> Result<(), String> {
-    let name = name_of(cluster);
+fn allowed(cluster: &RivvenCluster) -> Result<(), String> {
+    let name = facts::name(cluster);
     if has_blank_volume(cluster) {
         return Err(format!(
             "{name} still has the claim of its blank volume, and this command deletes nothing. See: kubectl rivven recover {name}"
         ));
     }
-    if !cluster["spec"]["storage"]["rebuild"].is_object() {
+    if cluster.spec.storage.rebuild.is_none() {
         return Err(format!(
             "{name} names no backup in spec.storage.rebuild; to choose one: kubectl rivven recover {name}"
         ));
     }
-    match cluster["status"]["reason"].as_str() {
-        Some("VolumeLost" | "RestoreFailed") => Ok(()),
-        reason => Err(format!(
-            "{name} reports {}, not VolumeLost: claim {} and pod {} must be gone first, and this command deletes nothing. See: kubectl rivven recover {name}",
-            reason.unwrap_or("nothing yet"),
-            names::claim(name, 0),
-            names::pod(name, 0),
-        )),
+    if cluster.reports(Reason::VolumeLost) || cluster.reports(Reason::RestoreFailed) {
+        return Ok(());
     }
+    Err(format!(
+        "{name} reports {}, not VolumeLost: claim {} and pod {} must be gone first, and this command deletes nothing. See: kubectl rivven recover {name}",
+        cluster.reason().unwrap_or("nothing yet"),
+        names::claim(name, 0),
+        names::pod(name, 0),
+    ))
 }

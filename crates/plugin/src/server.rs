@@ -18,9 +18,10 @@ use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, resource};
 use rivven_operator::k8s::caches::shallow::Shallow;
 use rivven_operator::names;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{duration, kubeconfig, name};
+use crate::{duration, kubeconfig, lenient, name};
 
 /// The connect timeout. It is short because a user waits at the terminal.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -335,6 +336,28 @@ impl Server {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
             found => found.map(Some),
         }
+    }
+
+    /// The same as a typed object.
+    pub async fn read<K>(&self, name: &str) -> Result<Option<K>, kube::Error>
+    where
+        K: Resource<DynamicType = ()> + DeserializeOwned,
+    {
+        self.get::<K>(name).await?.map(lenient::read).transpose()
+    }
+
+    /// Lists the typed objects of a kind in one namespace or in all.
+    pub async fn read_all<K>(&self, namespace: Option<&str>) -> Result<Vec<K>, kube::Error>
+    where
+        K: Resource<DynamicType = ()> + DeserializeOwned,
+    {
+        let all = self.list::<K>(namespace, &ListParams::default()).await?;
+        all.into_iter().map(lenient::read).collect()
+    }
+
+    /// A cluster of the namespace, as a typed object.
+    pub async fn read_cluster(&self, name: &str) -> Result<RivvenCluster, Error> {
+        Ok(lenient::read(self.cluster(name).await?)?)
     }
 
     /// Creates an object in the namespace. Validation is strict, because the CRDs of an older operator

@@ -6,23 +6,21 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use chrono::{DateTime, SubsecRound, Utc};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::api::ListParams;
 use rivven_fsm::recovery::{self, Evidence, KnownVolume, Ownership, Request, Source, rank};
 use rivven_fsm::status::Reason;
-use rivven_operator::names;
-use serde_json::Value;
+use rivven_operator::annotations::{Annotations, REBUILD};
+use rivven_operator::api::{RivvenBackup, RivvenCluster};
+use rivven_operator::{canary, names, rebuild};
 
-use super::evidence::{self, created, is_only_archive_lost};
+use super::evidence::{self, is_only_archive_lost};
 use super::messages::{NOT_PROTECTED, OTHER_PATH, several_brokers};
-use super::observe::{
-    backups, has_several_brokers, is_ambiguous, is_continuous, is_deleting, is_of_claim,
-    is_retained, main_backup, text,
-};
+use super::observe::{is_ambiguous, is_of_claim, is_retained, main_backup};
 use super::owner;
-use crate::annotations::{
-    self, REBUILD, annotation, canary, has_blank_volume, is_protected, unswitched_recovery,
+use crate::facts::{
+    self, Reports, archive_owner, created, has_blank_volume, is_deleting, is_protected, phase,
+    unswitched_recovery,
 };
-use crate::server::{Error, Server, name_of};
+use crate::server::{Error, Server};
 use crate::text::{UNKNOWN, age, plain, say};
 
 struct Description {
@@ -33,12 +31,12 @@ struct Description {
 }
 
 struct Copies<'a> {
-    cluster: &'a Value,
-    claim: &'a Value,
+    cluster: &'a RivvenCluster,
+    claim: Option<&'a PersistentVolumeClaim>,
     /// Empty if they cannot be listed.
-    volumes: &'a [Value],
+    volumes: &'a [PersistentVolume],
     /// In the order of the archives in `evidence`.
-    backups: &'a [Value],
+    backups: &'a [RivvenBackup],
     /// For each of them, whether the owner of its archive runs in this Kubernetes.
     running_owners: Vec<bool>,
     evidence: Evidence,
@@ -46,25 +44,16 @@ struct Copies<'a> {
 }
 
 pub async fn list(server: &Server, name: &str) -> Result<ExitCode> {
-    let cluster = &server.cluster(name).await?;
-    ensure!(!has_several_brokers(cluster), several_brokers(name));
-    let claim = server
-        .get::<PersistentVolumeClaim>(&names::claim(name, 0))
-        .await;
-    let volumes = server
-        .list::<PersistentVolume>(None, &ListParams::default())
-        .await;
+    let cluster = &server.read_cluster(name).await?;
+    ensure!(cluster.spec.replicas <= 1, several_brokers(name));
+    let claim = server.read(&names::claim(name, 0)).await;
+    let volumes = server.read_all(None).await;
+    let backups = owner::backups_of(server, &server.namespace, name).await;
     let mut unknown = Vec::new();
-    let claim = &known("The present volume is", claim, &mut unknown)
-        .flatten()
-        .unwrap_or_default();
+    let claim = known("The present volume is", claim, &mut unknown).flatten();
+    let claim = claim.as_ref();
     let volumes = known("The released volumes are", volumes, &mut unknown);
-    let backups = &known(
-        "The archives are",
-        backups(server, cluster).await,
-        &mut unknown,
-    )
-    .unwrap_or_default();
+    let backups = &known("The archives are", backups, &mut unknown).unwrap_or_default();
     let mut running_owners = Vec::new();
     for backup in backups {
         let runs = owner::runs_here(server, backup).await;
@@ -113,10 +102,14 @@ pub async fn list(server: &Server, name: &str) -> Result<ExitCode> {
 }
 
 /// Adds the volumes that the broker has had. `objects` is `None` if they cannot be listed.
-fn add_volumes(evidence: &mut Evidence, cluster: &Value, objects: Option<&[Value]>) {
+fn add_volumes(
+    evidence: &mut Evidence,
+    cluster: &RivvenCluster,
+    objects: Option<&[PersistentVolume]>,
+) {
     let present = evidence.volumes.first().map(|it| it.name.clone());
     let Some(objects) = objects else {
-        let last = canary(cluster)
+        let last = canary::recorded(cluster)
             .volume
             .filter(|it| Some(it) != present.as_ref());
         evidence
@@ -128,7 +121,7 @@ fn add_volumes(evidence: &mut Evidence, cluster: &Value, objects: Option<&[Value
     for object in objects {
         let volume = evidence::other_volume(cluster, object);
         // A volume that is bound, and neither present nor the last, is being written from a backup.
-        let is_free = object["status"]["phase"] != "Bound";
+        let is_free = phase(object) != "Bound";
         if present.as_ref() == Some(&volume.name) {
             evidence.volumes[0].created_at = volume.created_at;
         } else if volume.is_last
@@ -156,18 +149,17 @@ impl Copies<'_> {
     }
 
     fn use_volume(&self, volume: &str) -> String {
-        Request::of_volume(volume.to_owned()).command(name_of(self.cluster))
+        Request::of_volume(volume.to_owned()).command(facts::name(self.cluster))
     }
 
     /// What a person must know before they choose.
     fn notice(&self) -> Option<String> {
-        let (cluster, name) = (self.cluster, name_of(self.cluster));
-        let is_rebuild_requested = annotation(cluster, REBUILD).is_some();
-        if let Some(record) = annotations::recovery(cluster)
-            && !record.is_outdated(!self.claim.is_null(), is_rebuild_requested)
+        let (cluster, name) = (self.cluster, facts::name(self.cluster));
+        let is_rebuild_requested = cluster.metadata.has(REBUILD);
+        if let Some(record) = rebuild::recovery(cluster)
+            && !record.is_outdated(self.claim.is_some(), is_rebuild_requested)
         {
-            let has_failed = cluster["status"]["reason"] == Reason::RestoreFailed.as_str();
-            return Some(if has_failed {
+            return Some(if cluster.reports(Reason::RestoreFailed) {
                 "The rebuild of a recovery has failed. Correct what the cluster's status names, or choose another copy.".to_owned()
             } else {
                 format!(
@@ -182,7 +174,7 @@ impl Copies<'_> {
         let backup =
             main_backup(cluster, self.backups).filter(|it| is_only_archive_lost(cluster, it))?;
         let present = self.evidence.volumes.iter().find(|it| it.is_present)?;
-        let uid = text(&backup["status"]["archiveOwner"]["uid"]).to_owned();
+        let uid = archive_owner(backup)?.uid.clone();
         Some(format!(
             "{name} has all its records, and has lost only its archive, which another cluster has taken over. Stop that cluster's backup, and take the archive back: {}",
             Request::of_volume(present.name.clone())
@@ -226,7 +218,7 @@ impl Copies<'_> {
             None => "nothing that the broker has now".to_owned(),
         };
         let name = &volume.name;
-        let (state, command) = if is_deleting(self.claim) {
+        let (state, command) = if self.claim.is_some_and(is_deleting) {
             (", whose claim is being deleted", self.use_volume(name))
         } else if unswitched_recovery(self.cluster).is_some() {
             ("", self.use_volume(name))
@@ -237,7 +229,7 @@ impl Copies<'_> {
             title: format!("The present volume {name}{state}"),
             age: format!(
                 "the broker has had it since {}",
-                self.when(created(self.claim))
+                self.when(self.claim.and_then(created))
             ),
             loses,
             command,
@@ -246,7 +238,7 @@ impl Copies<'_> {
 
     fn other_volume(&self, volume: &KnownVolume) -> Description {
         let (name, command) = (&volume.name, self.use_volume(&volume.name));
-        let Some(object) = self.volumes.iter().find(|it| name_of(it) == name) else {
+        let Some(object) = self.volumes.iter().find(|it| facts::name(*it) == name) else {
             return Description {
                 title: format!("Volume {name}, which last had the records, if it still exists"),
                 age: UNKNOWN.to_owned(),
@@ -263,7 +255,7 @@ impl Copies<'_> {
         } else {
             ", which the broker has had before"
         };
-        let phase = text(&object["status"]["phase"]);
+        let phase = phase(object);
         let risk = if phase == "Released" && !is_retained(object) {
             "; Kubernetes is about to delete it"
         } else {
@@ -306,7 +298,7 @@ impl Copies<'_> {
     fn newest(&self, index: usize) -> Description {
         let archive = &self.evidence.archives[index];
         let has_loss = !archive.all_losses(self.evidence.lost_at).is_empty();
-        let is_growing = is_continuous(&self.backups[index]) && archive.until.is_some();
+        let is_growing = self.backups[index].spec.continuous.is_some() && archive.until.is_some();
         let bound = if is_growing { "at least " } else { "" };
         let loses = match archive.ownership {
             Ownership::Taken => {
@@ -330,7 +322,8 @@ impl Copies<'_> {
 
     fn archive_title(&self, index: usize) -> String {
         let backup = &self.backups[index];
-        let owner = text(&backup["status"]["archiveOwner"]["cluster"]);
+        let owner = archive_owner(backup).and_then(|it| it.cluster.as_deref());
+        let owner = owner.unwrap_or_default();
         let whose = match self.evidence.archives[index].ownership {
             Ownership::Own => String::new(),
             Ownership::Taken => format!(", which another cluster, {owner}, has taken over"),
@@ -341,7 +334,7 @@ impl Copies<'_> {
                 ", which belongs to {owner} (an earlier cluster, or one that runs elsewhere)"
             ),
         };
-        format!("The archive of backup {}{whose}", name_of(backup))
+        format!("The archive of backup {}{whose}", facts::name(backup))
     }
 
     fn use_archive(&self, index: usize, until: Option<DateTime<Utc>>) -> String {
@@ -349,16 +342,14 @@ impl Copies<'_> {
         if self.running_owners[index] && !is_only_archive_lost(cluster, backup) {
             return format!("none, because that cluster still has a backup to it; {OTHER_PATH}");
         }
-        let owner = &backup["status"]["archiveOwner"];
-        let take_over = owner["cluster"]
-            .is_string()
-            .then(|| text(&owner["uid"]).to_owned());
+        let owner = archive_owner(backup).filter(|it| it.cluster.is_some());
+        let take_over = owner.map(|it| it.uid.clone());
         let request = Request::of_backup(until.map(recovery::time)).taking_over(take_over);
         let is_default = main_backup(cluster, self.backups) == Some(backup)
             && !is_ambiguous(cluster, self.backups);
-        let request = request.with_backup((!is_default).then(|| name_of(backup).to_owned()));
+        let request = request.with_backup((!is_default).then(|| facts::name(backup).to_owned()));
         if is_protected(cluster) {
-            request.command(name_of(cluster))
+            request.command(facts::name(cluster))
         } else {
             format!("none, because {NOT_PROTECTED}")
         }

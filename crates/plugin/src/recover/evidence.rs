@@ -1,139 +1,130 @@
 //! Reads the times by which [`rivven_fsm::recovery::rank`] orders the copies.
 
 use chrono::{DateTime, Utc};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use rivven_fsm::recovery::{Evidence, KnownArchive, KnownVolume, Ownership};
 use rivven_fsm::status::Reason;
-use rivven_operator::api::backup::{ArchiveOwner, Loss, RivvenBackupStatus};
+use rivven_operator::annotations::{Annotations, RECORDS_LOST, RESTORING};
+use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::cluster::losses::names_volume;
-use rivven_operator::{evidence, names};
-use serde::Deserialize;
-use serde_json::Value;
+use rivven_operator::k8s::pod;
+use rivven_operator::{canary, evidence, rebuild};
 
-use crate::annotations::{RECORDS_LOST, annotation, canary, rebuilt_at, volume_lost_at};
-use crate::server::name_of;
-
-pub fn time(value: &Value) -> Option<DateTime<Utc>> {
-    value.as_str()?.parse().ok()
-}
-
-pub fn created(object: &Value) -> Option<DateTime<Utc>> {
-    time(&object["metadata"]["creationTimestamp"])
-}
+use crate::facts::{Reports, created, is_bound, name, phase, volume_lost_at, volume_name};
 
 /// All that the cluster, its claim and its `backups` show. The released volumes are left to the caller.
-pub fn of_cluster(cluster: &Value, claim: &Value, backups: &[Value]) -> Evidence {
+pub fn of_cluster(
+    cluster: &RivvenCluster,
+    claim: Option<&PersistentVolumeClaim>,
+    backups: &[RivvenBackup],
+) -> Evidence {
     // The cluster's own reason tells a person who may not read its backups.
-    let is_reported = cluster["status"]["reason"] == Reason::ArchiveOwnedByAnotherCluster.as_str();
+    let is_reported = cluster.reports(Reason::ArchiveOwnedByAnotherCluster);
+    let claimed_at = claim.and_then(created);
     let parts = evidence::Cluster {
-        metadata: &metadata(cluster),
-        canary: &canary(cluster),
-        has_restore_from: !cluster["spec"]["restoreFrom"].is_null(),
-        rebuilt_at: rebuilt_at(cluster),
-        claimed_at: created(claim),
+        metadata: &cluster.metadata,
+        canary: &canary::recorded(cluster),
+        has_restore_from: cluster.spec.restore_from.is_some(),
+        rebuilt_at: rebuild::recorded(cluster).rebuilt_at,
+        claimed_at,
         has_unread_predecessor: backups.is_empty() && is_reported,
     };
-    let statuses: Vec<_> = backups.iter().map(status).collect();
+    let statuses = backups.iter().map(|it| it.status.clone());
+    let statuses: Vec<_> = statuses.map(Option::unwrap_or_default).collect();
     let mut evidence = evidence::build(&parts, &statuses.iter().collect::<Vec<_>>());
-    let is_usable =
-        claim["status"]["phase"] == "Bound" && annotation(claim, names::RESTORING).is_none();
-    if let Some(name) = claim["spec"]["volumeName"].as_str().filter(|_| is_usable) {
+    if let Some(name) = claim.and_then(usable_volume) {
         let mut present = volume_named(cluster, name);
-        (present.is_present, present.claimed_at) = (true, created(claim));
+        (present.is_present, present.claimed_at) = (true, claimed_at);
         evidence.volumes.push(present);
     }
     evidence
 }
 
-pub fn archive(cluster: &Value, backup: &Value) -> KnownArchive {
-    evidence::archive(&metadata(cluster), &status(backup))
+/// The volume of a claim that is bound, and that no restore is still writing.
+pub fn usable_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
+    volume_name(claim).filter(|_| is_bound(claim) && !claim.metadata.has(RESTORING))
 }
 
-fn metadata(object: &Value) -> ObjectMeta {
-    ObjectMeta::deserialize(&object["metadata"]).unwrap_or_default()
-}
-
-/// Reads each field by itself, so that a malformed one hides no loss and no owner.
-fn status(backup: &Value) -> RivvenBackupStatus {
-    let (status, owner) = (&backup["status"], &backup["status"]["archiveOwner"]);
-    let text = |it: &Value| it.as_str().map(str::to_owned);
-    let time = |field: &str| Deserialize::deserialize(&status[field]).ok();
-    let loss = |it: &Value| Loss {
-        point: text(&it["point"]).unwrap_or_default(),
-        until: text(&it["until"]).unwrap_or_default(),
-        noticed_at: text(&it["noticedAt"]),
-    };
-    let losses = status["losses"].as_array().into_iter().flatten();
-    RivvenBackupStatus {
-        last_success: time("lastSuccess"),
-        recoverable_until: time("recoverableUntil"),
-        saving_since: time("savingSince"),
-        archive_owner: owner.is_object().then(|| ArchiveOwner {
-            uid: text(&owner["uid"]).unwrap_or_default(),
-            cluster: text(&owner["cluster"]),
-            until: text(&owner["until"]),
-        }),
-        losses: losses.map(loss).collect(),
-        ..RivvenBackupStatus::default()
-    }
+pub fn archive(cluster: &RivvenCluster, backup: &RivvenBackup) -> KnownArchive {
+    evidence::archive(
+        &cluster.metadata,
+        &backup.status.clone().unwrap_or_default(),
+    )
 }
 
 /// Whether another cluster has taken the archive of this backup, and the cluster still has its records.
-pub fn is_only_archive_lost(cluster: &Value, backup: &Value) -> bool {
+pub fn is_only_archive_lost(cluster: &RivvenCluster, backup: &RivvenBackup) -> bool {
     archive(cluster, backup).ownership == Ownership::Taken && lost_at(cluster).is_none()
 }
 
 /// When the broker started without its records, or lost its volume.
-fn lost_at(cluster: &Value) -> Option<DateTime<Utc>> {
-    let times = canary(cluster)
-        .lost_at
-        .into_iter()
-        .chain(volume_lost_at(cluster));
-    times.min()
+fn lost_at(cluster: &RivvenCluster) -> Option<DateTime<Utc>> {
+    let times = canary::recorded(cluster).lost_at.into_iter();
+    times.chain(volume_lost_at(cluster)).min()
 }
 
 /// Whether this is the volume that last had the records. A provisioner of local disks offers a wiped disk under its old
 /// name, so one that is newer than the loss is another volume.
-pub fn is_last(cluster: &Value, volume: &Value) -> bool {
-    canary(cluster).volume.as_deref() == Some(name_of(volume))
-        && (volume["status"]["phase"] == "Released"
+pub fn is_last(cluster: &RivvenCluster, volume: &PersistentVolume) -> bool {
+    canary::recorded(cluster).volume.as_deref() == Some(name(volume))
+        && (phase(volume) == "Released"
             || lost_at(cluster).is_none_or(|at| created(volume) <= Some(at)))
 }
 
 /// What the cluster has recorded about the volume of this name.
-pub fn volume_named(cluster: &Value, name: &str) -> KnownVolume {
-    let mut volume = KnownVolume::default();
-    name.clone_into(&mut volume.name);
-    volume.is_last = canary(cluster).volume.as_deref() == Some(name);
-    let losses = annotation(cluster, RECORDS_LOST).unwrap_or_default();
-    volume.has_unsaved_records = names_volume(losses, name);
-    volume
+pub fn volume_named(cluster: &RivvenCluster, name: &str) -> KnownVolume {
+    let losses = cluster.metadata.load(RECORDS_LOST);
+    KnownVolume {
+        name: name.to_owned(),
+        is_last: canary::recorded(cluster).volume.as_deref() == Some(name),
+        has_unsaved_records: losses.is_some_and(|it| names_volume(it, name)),
+        ..KnownVolume::default()
+    }
 }
 
 /// A volume that the broker's claim is not bound to.
-pub fn other_volume(cluster: &Value, object: &Value) -> KnownVolume {
-    let mut volume = volume_named(cluster, name_of(object));
-    volume.is_last = is_last(cluster, object);
-    volume.created_at = created(object);
+pub fn other_volume(cluster: &RivvenCluster, volume: &PersistentVolume) -> KnownVolume {
     // Kubernetes records this from version 1.29 on. In another phase, it says nothing about the records.
-    let changed_at = time(&object["status"]["lastPhaseTransitionTime"]);
-    volume.released_at = changed_at.filter(|_| object["status"]["phase"] == "Released");
-    volume
+    let released = volume
+        .status
+        .as_ref()
+        .filter(|_| phase(volume) == "Released");
+    let released_at = released.and_then(|it| it.last_phase_transition_time.as_ref());
+    KnownVolume {
+        is_last: is_last(cluster, volume),
+        created_at: created(volume),
+        released_at: released_at.map(pod::time),
+        ..volume_named(cluster, name(volume))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use rivven_fsm::recovery::{Source, rank};
-    use rivven_operator::api::RivvenCluster;
+    use rivven_operator::annotations::{CANARY, REBUILD_STATE, RESTORED};
     use rivven_operator::cluster::losses;
-    use serde_json::json;
+    use rivven_operator::names;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::annotations::{CANARY, RESTORED};
+    use crate::lenient::read;
 
     const BEFORE: &str = "2020-01-01T01:00:00Z";
     const CREATED: &str = "2020-01-01T02:00:00Z";
     const AFTER: &str = "2020-01-01T03:00:00Z";
+
+    fn of_cluster(cluster: &Value, claim: &Value, backups: &[Value]) -> Evidence {
+        let claim = (!claim.is_null()).then(|| read(claim.clone()).unwrap());
+        let backups: Vec<_> = backups.iter().map(|it| read(it.clone()).unwrap()).collect();
+        super::of_cluster(&read(cluster.clone()).unwrap(), claim.as_ref(), &backups)
+    }
+
+    fn archive(cluster: &Value, backup: &Value) -> KnownArchive {
+        super::archive(
+            &read(cluster.clone()).unwrap(),
+            &read(backup.clone()).unwrap(),
+        )
+    }
 
     fn cluster(annotations: &Value) -> Value {
         json!({
@@ -158,17 +149,17 @@ mod tests {
 
     #[test]
     fn the_archive_of_a_predecessor_comes_first_unless_the_cluster_is_known_to_have_got_records() {
-        let state = |key: &str, field: &str| json!({ key: json!({ "cluster": "own", field: AFTER }).to_string() });
+        let state = |key: &str, field: &str| json!({ key: json!({ "cluster": "own", "stage": "Off", field: AFTER }).to_string() });
         let (new, none) = (claim(AFTER), json!({}));
         for (annotations, claim, began_empty) in [
             (none.clone(), &new, true),
             (none.clone(), &Value::Null, true),
             (json!({ names::ADOPT_VOLUMES: "true" }), &new, true),
             (none, &claim(BEFORE), false),
-            (json!({ RESTORED: "present" }), &new, false),
-            (state(CANARY, "acceptedAt"), &new, false),
-            (state(CANARY, "foundInstead"), &new, false),
-            (state("rivven.io/rebuild-state", "rebuiltAt"), &new, false),
+            (json!({ RESTORED.key: "present" }), &new, false),
+            (state(CANARY.key, "acceptedAt"), &new, false),
+            (state(CANARY.key, "foundInstead"), &new, false),
+            (state(REBUILD_STATE.key, "rebuiltAt"), &new, false),
         ] {
             let evidence = of_cluster(&cluster(&annotations), claim, &[backup_of("default/x")]);
             assert_eq!(evidence.began_empty, began_empty, "{annotations} {claim}");
@@ -214,7 +205,7 @@ mod tests {
         assert_eq!(archive.ownership, Ownership::Foreign);
         assert_eq!(archive.until, AFTER.parse().ok());
         let losses: Vec<_> = archive.losses.iter().map(|it| it.until).collect();
-        assert_eq!(losses, [time(&json!(BEFORE)).unwrap()]);
+        assert_eq!(losses, [BEFORE.parse::<DateTime<Utc>>().unwrap()]);
     }
 
     #[test]
@@ -224,10 +215,11 @@ mod tests {
             "records are missing (PersistentVolume pv-1 may have them, if it still exists)",
             "its node was declared dead (its PersistentVolume pv-20 and pv-3 is retained)",
         ] {
-            let stored = RivvenCluster::deserialize(&object).unwrap();
+            let stored = read(object).unwrap();
             let value = losses::with(&stored, &[loss.to_owned()]);
-            object = cluster(&json!({ RECORDS_LOST: value }));
+            object = cluster(&json!({ RECORDS_LOST.key: value }));
         }
+        let object = read(object).unwrap();
         let names = ["pv-1", "pv-20", "pv-3", "pv-2", "pv-10"];
         let are_named = names.map(|it| volume_named(&object, it).has_unsaved_records);
         assert_eq!(are_named, [true, true, true, false, false]);

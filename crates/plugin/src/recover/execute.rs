@@ -1,19 +1,19 @@
 //! Runs the steps of a recovery. A write that depends on what was observed fails if that has changed.
 
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::Resource;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
 use rivven_fsm::recovery::{Object, Record, Step};
+use rivven_operator::annotations::{
+    Annotations, LOSSES_SEEN, REBUILD, RECOVERY, RESTORED, TAKE_OVER_ARCHIVE,
+};
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-use super::observe::{View, text};
-use crate::annotations::{ERASED, REBUILD, RECOVERY, RESTORED, TAKE_OVER, annotation};
-use crate::server::{MANAGER, Server, name_of};
-
-const LOSSES_SEEN: &str = "rivven.io/losses-seen";
+use super::observe::View;
+use crate::facts::{ERASED, name};
+use crate::server::{MANAGER, Server};
 
 /// A step that is due again after so many attempts is undone by somebody else, or always conflicts.
 pub const ATTEMPTS: usize = 10;
@@ -47,7 +47,7 @@ impl<'a> Writer<'a> {
     /// observation decides anew.
     pub async fn run(&self, step: &Step) -> Result<bool, kube::Error> {
         // The claim that is deleted first still counts against the quota.
-        let has_old_claim = self.is_dry_run && !self.view.claim.is_null();
+        let has_old_claim = self.is_dry_run && self.view.claim.is_some();
         match self.write(step).await {
             Err(kube::Error::Api(status))
                 if has_old_claim && status.message.contains("exceeded quota") =>
@@ -61,8 +61,8 @@ impl<'a> Writer<'a> {
     /// Erases the record, which ends the recovery. Returns false if the cluster has changed, because it may have the
     /// record of another request by now.
     pub async fn finish(&self) -> Result<bool, kube::Error> {
-        let mut patch = json!({ "metadata": version(&self.view.cluster) });
-        patch["metadata"]["annotations"] = json!({ RECOVERY: ERASED });
+        let annotations = json!({ RECOVERY.key: ERASED });
+        let patch = json!({ "metadata": annotating(&self.view.cluster, &annotations) });
         unless_outdated(
             self.patch(&self.path::<RivvenCluster>(), self.view.name, &patch)
                 .await,
@@ -86,15 +86,11 @@ impl<'a> Writer<'a> {
             }
             Step::Start(record) => self.start(record).await,
             Step::Delete(Object::StatefulSet) => {
-                self.delete::<StatefulSet>(&view.stateful_set, "Orphan")
-                    .await
+                self.delete(view.stateful_set.as_ref(), "Orphan").await
             }
-            Step::Delete(Object::Job) => self.delete::<Job>(&view.job, "Foreground").await,
-            Step::Delete(Object::Pod) => self.delete::<Pod>(&view.pod, "Background").await,
-            Step::Delete(Object::Claim) => {
-                self.delete::<PersistentVolumeClaim>(&view.claim, "Background")
-                    .await
-            }
+            Step::Delete(Object::Job) => self.delete(view.job.as_ref(), "Foreground").await,
+            Step::Delete(Object::Pod) => self.delete(view.pod.as_ref(), "Background").await,
+            Step::Delete(Object::Claim) => self.delete(view.claim.as_ref(), "Background").await,
             Step::CreateClaim => {
                 let path = self.path::<PersistentVolumeClaim>();
                 self.send("POST", &path, "application/json", &self.claim())
@@ -104,11 +100,11 @@ impl<'a> Writer<'a> {
                 let claim = json!({
                     "apiVersion": "v1", "kind": "PersistentVolumeClaim",
                     "namespace": self.server.namespace, "name": names::claim(view.name, 0),
-                    "uid": view.claim["metadata"]["uid"], "resourceVersion": null,
+                    "uid": view.claim.as_ref().and_then(ResourceExt::uid), "resourceVersion": null,
                 });
-                let patch =
-                    json!({ "metadata": version(&view.target), "spec": { "claimRef": claim } });
-                self.patch(&volumes, name_of(&view.target), &patch).await
+                let target = &view.target.clone().unwrap_or_default();
+                let patch = json!({ "metadata": version(target), "spec": { "claimRef": claim } });
+                self.patch(&volumes, name(target), &patch).await
             }
             Step::TakeOver | Step::EndTakeOver => {
                 let owner = view
@@ -116,8 +112,9 @@ impl<'a> Writer<'a> {
                     .take_over
                     .as_ref()
                     .filter(|_| *step == Step::TakeOver);
-                let patch = json!({ "metadata": { "annotations": { TAKE_OVER: owner } } });
-                let backup = view.backup().map(name_of).unwrap_or_default();
+                let patch =
+                    json!({ "metadata": { "annotations": { TAKE_OVER_ARCHIVE.key: owner } } });
+                let backup = view.backup().map(name).unwrap_or_default();
                 self.patch(&self.path::<RivvenBackup>(), backup, &patch)
                     .await
             }
@@ -130,14 +127,14 @@ impl<'a> Writer<'a> {
         let mut annotations = json!({});
         if let Some(volume) = &request.volume {
             // An earlier value may report a gap that nobody has confirmed.
-            let earlier = annotation(&view.cluster, RESTORED);
-            annotations[RESTORED] = json!(earlier.unwrap_or(volume));
+            let earlier = view.cluster.metadata.load(RESTORED);
+            annotations[RESTORED.key] = json!(earlier.unwrap_or(volume));
             if record.replaced.is_some() {
                 // On another volume, the same offsets are other records, whose loss must be reported.
-                annotations[LOSSES_SEEN] = json!(ERASED);
+                annotations[LOSSES_SEEN.key] = json!(ERASED);
             }
         } else {
-            annotations[REBUILD] = json!(request.until.as_deref().unwrap_or("latest"));
+            annotations[REBUILD.key] = json!(request.until.as_deref().unwrap_or("latest"));
         }
         let is_own_pause = view.seen.record.as_ref().is_some_and(|it| it.paused);
         let resume = if is_own_pause {
@@ -149,9 +146,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn record(&self, record: &Record, mut annotations: Value, spec: Value) -> Written {
-        annotations[RECOVERY] = json!(json!(record).to_string());
-        let mut metadata = version(&self.view.cluster);
-        metadata["annotations"] = annotations;
+        annotations[RECOVERY.key] = json!(json!(record).to_string());
+        let metadata = annotating(&self.view.cluster, &annotations);
         let patch = json!({ "metadata": metadata, "spec": spec });
         self.patch(&self.path::<RivvenCluster>(), self.view.name, &patch)
             .await
@@ -160,30 +156,42 @@ impl<'a> Writer<'a> {
     /// With these labels it needs no adoption. It has the volume's class and size, so that it binds whatever the spec
     /// says by now.
     fn claim(&self) -> Value {
-        let (view, volume) = (self.view, &self.view.target["spec"]);
+        let (view, target) = (self.view, self.view.target.clone().unwrap_or_default());
+        let volume = target.spec.unwrap_or_default();
         // A policy may require the inherited metadata.
-        let mut metadata = view.cluster["spec"]["inheritedMetadata"].clone();
-        metadata["name"] = json!(names::claim(view.name, 0));
-        for (key, value) in names::labels(view.name) {
-            metadata["labels"][key] = json!(value);
-        }
-        metadata["labels"][names::CLUSTER_UID] = json!(view.seen.uid);
+        let inherited = &view.cluster.spec.inherited_metadata;
+        let mut labels = inherited.labels.clone();
+        labels.extend(names::labels(view.name));
+        labels.insert(names::CLUSTER_UID.to_owned(), view.seen.uid.clone());
+        let metadata = ObjectMeta {
+            name: Some(names::claim(view.name, 0)),
+            labels: Some(labels),
+            annotations: Some(inherited.annotations.clone()).filter(|it| !it.is_empty()),
+            ..ObjectMeta::default()
+        };
         json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata,
             "spec": {
-                "volumeName": name_of(&view.target),
-                "storageClassName": text(&volume["storageClassName"]),
-                "accessModes": volume["accessModes"],
-                "resources": { "requests": { "storage": volume["capacity"]["storage"] } },
+                "volumeName": target.metadata.name,
+                "storageClassName": volume.storage_class_name.unwrap_or_default(),
+                "accessModes": volume.access_modes,
+                "resources": { "requests": { "storage": volume.capacity.unwrap_or_default().get("storage") } },
             },
         })
     }
 
     /// The version keeps a claim that has got its volume since it was read from being deleted.
-    async fn delete<K: Resource<DynamicType = ()>>(&self, object: &Value, policy: &str) -> Written {
+    async fn delete<K: Resource<DynamicType = ()>>(
+        &self,
+        object: Option<&K>,
+        policy: &str,
+    ) -> Written {
+        let Some(object) = object else {
+            return Ok(());
+        };
         let dry_run = Vec::from_iter(self.is_dry_run.then_some("All"));
         let options = json!({ "propagationPolicy": policy, "preconditions": version(object), "dryRun": dry_run });
-        let path = format!("{}/{}", self.path::<K>(), name_of(object));
+        let path = format!("{}/{}", self.path::<K>(), name(object));
         self.send("DELETE", &path, "application/json", &options)
             .await
     }
@@ -221,6 +229,11 @@ pub fn unless_outdated(written: Result<(), kube::Error>) -> Result<bool, kube::E
     }
 }
 
-pub fn version(object: &Value) -> Value {
-    json!({ "resourceVersion": object["metadata"]["resourceVersion"] })
+fn version(object: &impl Resource) -> Value {
+    json!({ "resourceVersion": object.meta().resource_version })
+}
+
+/// The metadata of a patch that sets these annotations, unless the cluster has changed since it was read.
+pub fn annotating(cluster: &RivvenCluster, annotations: &Value) -> Value {
+    json!({ "resourceVersion": cluster.metadata.resource_version, "annotations": annotations })
 }

@@ -3,11 +3,11 @@
 use rivven_contract::shell;
 use rivven_fsm::recovery::{Object, Obstacle, Presence, Record, Request, Source, Step, rank, time};
 use rivven_operator::names;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::evidence;
-use super::observe::{View, is_of_claim, text};
-use crate::server::{condition, name_of};
+use super::observe::{View, is_of_claim};
+use crate::facts::{self, Reports, archive_owner, shortfall};
 use crate::text::plain;
 
 pub const PAGE: &str = "docs/repair/recover.md";
@@ -19,8 +19,8 @@ pub fn plan(view: &View<'_>, steps: &[Step]) -> String {
     let (name, request) = (view.name, view.request);
     let mut lines = vec![format!("To recover {name}, this command will:")];
     lines.extend(steps.iter().map(|it| format!("  - {}", step(view, it))));
-    let is_known =
-        is_of_claim(&view.target, &view.cluster) || request.volume == view.seen.last_volume;
+    let is_known = view.target.iter().any(|it| is_of_claim(it, &view.cluster))
+        || request.volume == view.seen.last_volume;
     if request.volume.is_some() && !is_known {
         lines.push("Warning: this volume did not belong to a claim of this name, so it may be empty or hold other data.".to_owned());
     }
@@ -28,15 +28,14 @@ pub fn plan(view: &View<'_>, steps: &[Step]) -> String {
     if request.take_over.is_some() && !takes_back {
         lines.push("Warning: the owner can then no longer save to the archive, whose newest state becomes that of this copy. Do not take it from a cluster that runs elsewhere.".to_owned());
     }
-    if let Some(shortfall) = condition(&view.cluster, "RebuildComplete", "False")
+    if let Some(shortfall) = shortfall(&view.cluster)
         && request.volume.is_none()
     {
-        lines.push(format!("Warning: {}", plain(text(&shortfall["message"]))));
+        lines.push(format!("Warning: {}", plain(shortfall)));
     }
     let leaves_out_topics = view.backup().is_some_and(|it| {
-        let topics = &it["spec"]["topics"];
-        topics["exclude"][0].is_string()
-            || topics["include"][0].as_str().is_some_and(|it| it != "*")
+        let topics = &it.spec.topics;
+        !topics.exclude.is_empty() || topics.include.first().is_some_and(|it| it != "*")
     });
     if request.volume.is_none() && leaves_out_topics {
         lines.push(
@@ -72,8 +71,9 @@ pub fn way_back(name: &str, record: Option<&Record>) -> String {
 }
 
 pub fn step(view: &View<'_>, step: &Step) -> String {
-    let (claim, target) = (object(view, Object::Claim), name_of(&view.target));
-    let backup = view.backup().map(name_of).unwrap_or_default();
+    let claim = object(view, Object::Claim);
+    let target = view.target.as_ref().map_or("", facts::name);
+    let backup = view.backup().map_or("", facts::name);
     let is_owners_pause =
         view.seen.is_paused && !view.seen.record.as_ref().is_some_and(|it| it.paused);
     match step {
@@ -175,7 +175,7 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
         Obstacle::OwnerRuns => {
             let owner = view
                 .backup()
-                .map(|it| text(&it["status"]["archiveOwner"]["cluster"]));
+                .and_then(|it| archive_owner(it)?.cluster.as_deref());
             format!(
                 "the archive belongs to {}, which exists in this Kubernetes and still has a backup to it; {OTHER_PATH}",
                 owner.unwrap_or_default()
@@ -201,7 +201,11 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
 /// Advises the command for the state before a loss, if the evidence shows that no other state is better.
 fn most_complete_state(view: &View<'_>) -> Option<String> {
     let backups = std::slice::from_ref(view.backup()?);
-    let ranking = rank(&evidence::of_cluster(&view.cluster, &view.claim, backups));
+    let ranking = rank(&evidence::of_cluster(
+        &view.cluster,
+        view.claim.as_ref(),
+        backups,
+    ));
     let Source::BeforeLoss(_, until) = ranking.copies.first().filter(|_| ranking.is_decided)?
     else {
         return None;
@@ -217,7 +221,7 @@ fn most_complete_state(view: &View<'_>) -> Option<String> {
 /// A claim reference with the uid of no claim makes a volume Released again.
 fn last_volume_available(view: &View<'_>, volume: &str) -> String {
     let reference = json!({
-        "namespace": view.cluster["metadata"]["namespace"], "name": names::claim(view.name, 0), "uid": "released",
+        "namespace": view.cluster.metadata.namespace, "name": names::claim(view.name, 0), "uid": "released",
     });
     let patch =
         json!({ "spec": { "claimRef": reference, "persistentVolumeReclaimPolicy": "Retain" } });
@@ -240,10 +244,12 @@ pub fn taint(node: &str) -> String {
 }
 
 /// The reason and the message of an object's status.
-pub fn status(object: &Value) -> String {
-    let status = &object["status"];
-    match status["reason"].as_str() {
-        Some(reason) => plain(&format!("{reason}: {}", text(&status["message"]))),
+pub fn status(object: &impl Reports) -> String {
+    match object.reason() {
+        Some(reason) => plain(&format!(
+            "{reason}: {}",
+            object.message().unwrap_or_default()
+        )),
         None => "nothing yet".to_owned(),
     }
 }

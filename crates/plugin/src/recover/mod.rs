@@ -23,6 +23,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
 use clap::{ArgGroup, Args};
 use rivven_fsm::recovery::{self, Command, Next, Request, Step};
+use rivven_operator::rebuild;
 
 use self::execute::{ATTEMPTS, Writer};
 use self::observe::View;
@@ -30,7 +31,7 @@ pub use self::resume::resume;
 use self::waiting::Waiting;
 use crate::server::{Error, Server, Target};
 use crate::text::{self, say};
-use crate::{annotations, args, name};
+use crate::{args, name};
 
 /// The most that the cluster's clocks may be ahead of this machine's.
 const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
@@ -178,6 +179,6 @@ async fn announce(view: &View<'_>, step: &Step, attempted: &[Step]) -> Result<()
 /// Returns whether the step has taken place.
 async fn run_step(server: &Server, view: &View<'_>, step: &Step) -> Result<bool, Error> {
     // The view has read the record first. A command that was suspended after that has seen the objects of a later time.
-    let is_current = annotations::recovery(&server.cluster(view.name).await?) == view.seen.record;
+    let is_current = rebuild::recovery(&server.read_cluster(view.name).await?) == view.seen.record;
     Ok(is_current && Writer::new(server, view).run(step).await?)
 }

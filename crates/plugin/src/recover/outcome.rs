@@ -4,21 +4,22 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use chrono::{DateTime, SecondsFormat};
-use kube::api::ListParams;
 use rivven_contract::shell;
 use rivven_fsm::recovery::{Command, Obstacle, Request};
-use rivven_fsm::status::Reason;
-use rivven_operator::api::RivvenTopic;
-use rivven_operator::names::TOPIC_MADE_AT;
-use serde_json::Value;
+use rivven_fsm::status::ConditionStatus::True;
+use rivven_fsm::status::{ConditionType, Reason};
+use rivven_operator::annotations::{Annotations, TAKE_OVER_ARCHIVE, TOPIC_MADE_AT};
+use rivven_operator::api::{RivvenBackup, RivvenTopic};
+use rivven_operator::canary;
+use rivven_operator::rebuild::recovery;
 use tokio::time::Instant;
 
 use super::execute::{ATTEMPTS, Writer};
 use super::messages::{obstacle, status, way_back};
-use super::observe::{View, is_continuous, is_deleting, text};
+use super::observe::View;
 use super::waiting::{PATIENCE, pause};
-use crate::annotations::{TAKE_OVER, annotation, canary, recovery};
-use crate::server::{Error, Server, condition, name_of};
+use crate::facts::{self, Reports, archive_owner, is_deleting};
+use crate::server::{Error, Server};
 use crate::text::{plain, say};
 
 /// The record is deleted last, because the same command would begin a second rebuild without it.
@@ -77,7 +78,7 @@ async fn delete_record(server: &Server, mut view: View<'_>) -> Result<()> {
         {
             return Ok(());
         }
-        view.cluster = server.cluster(view.name).await?;
+        view.cluster = server.read_cluster(view.name).await?;
         if recovery(&view.cluster).as_ref() != Some(&record) {
             return Ok(());
         }
@@ -90,7 +91,7 @@ async fn delete_record(server: &Server, mut view: View<'_>) -> Result<()> {
 /// Ends a command whose request is no longer the cluster's. To run it again would undo what has happened since.
 pub fn interrupted(view: &View<'_>, interruption: &Obstacle) -> Result<ExitCode> {
     let name = view.name;
-    let state = match view.claim["spec"]["volumeName"].as_str() {
+    let state = match view.volume_name() {
         Some(volume) if view.seen.serves => {
             format!(" {name} serves from volume {}.", plain(volume))
         }
@@ -108,7 +109,7 @@ pub fn unfinished(view: &View<'_>, problem: &str) -> Result<ExitCode> {
     let name = view.name;
     say(&format!("The recovery has not finished: {problem}"))?;
     // The status of a failed rebuild has its own advice, and the same command would only fail again.
-    if view.cluster["status"]["reason"] != Reason::RestoreFailed.as_str() {
+    if !view.cluster.reports(Reason::RestoreFailed) {
         say(&format!(
             "To continue afterwards: {}",
             view.request.command(name)
@@ -119,54 +120,50 @@ pub fn unfinished(view: &View<'_>, problem: &str) -> Result<ExitCode> {
 }
 
 /// Whether waiting longer would show nothing new.
-fn is_settled(view: &View<'_>, topics: &[Value]) -> bool {
+fn is_settled(view: &View<'_>, topics: &[RivvenTopic]) -> bool {
     if view.seen.are_records_gone {
         // The operator reports the loss before it records what it has found.
-        let found = canary(&view.cluster);
+        let found = canary::recorded(&view.cluster);
         return found.lost_at.is_some()
             && (found.found_instead.is_some() || found.volume != view.request.volume);
     }
-    let is_known = |backup: &Value| {
+    let is_known = |backup: &RivvenBackup| {
         view.saves(backup)
-            || backup["status"]["archiveOwner"].is_object()
-            || !is_continuous(backup)
-            || backup["spec"]["suspend"] == true
+            || archive_owner(backup).is_some()
+            || backup.spec.continuous.is_none()
+            || backup.spec.suspend
     };
     view.seen.serves
         && topics
             .iter()
-            .all(|it| is_managed(it) || condition(it, "Stalled", "True").is_some())
+            .all(|it| is_managed(it) || it.condition(ConditionType::Stalled, True).is_some())
         && view.backups.iter().flatten().all(is_known)
 }
 
-fn is_managed(topic: &Value) -> bool {
-    condition(topic, "Ready", "True").is_some()
+fn is_managed(topic: &RivvenTopic) -> bool {
+    topic.condition(ConditionType::Ready, True).is_some()
 }
 
 /// The topics of the cluster, in all namespaces if the person may list those.
-async fn topics_of(server: &Server, cluster: &str) -> Result<Vec<Value>, Error> {
-    let all = &ListParams::default();
-    let mut topics = match server.list::<RivvenTopic>(None, all).await {
+async fn topics_of(server: &Server, cluster: &str) -> Result<Vec<RivvenTopic>, Error> {
+    let mut topics: Vec<RivvenTopic> = match server.read_all(None).await {
         Ok(topics) => topics,
-        Err(_) => {
-            server
-                .list::<RivvenTopic>(Some(&server.namespace), all)
-                .await?
-        }
+        Err(_) => server.read_all(Some(&server.namespace)).await?,
     };
     topics.retain(|topic| {
-        let reference = &topic["spec"]["clusterRef"];
-        let namespace = reference["namespace"]
-            .as_str()
-            .unwrap_or(text(&topic["metadata"]["namespace"]));
-        reference["name"] == cluster && namespace == server.namespace && !is_deleting(topic)
+        let reference = &topic.spec.cluster_ref;
+        let namespace = reference
+            .namespace
+            .as_ref()
+            .or(topic.metadata.namespace.as_ref());
+        reference.name == cluster && namespace == Some(&server.namespace) && !is_deleting(topic)
     });
     Ok(topics)
 }
 
 fn records_gone(view: &View<'_>) -> String {
     let name = view.name;
-    if canary(&view.cluster).found_instead.is_none() {
+    if canary::recorded(&view.cluster).found_instead.is_none() {
         return format!(
             "{name} reports RecordsGone, because this volume does not have its records. To choose another copy: kubectl rivven recover {name}"
         );
@@ -188,23 +185,23 @@ If it is the right volume: kubectl rivven confirm cluster/{name} RecordsGone
 
 /// The command that leaves the cluster on its present volume.
 fn taking_over(view: &View<'_>, owner: Option<String>) -> String {
-    let volume = text(&view.claim["spec"]["volumeName"]).to_owned();
+    let volume = view.volume_name().unwrap_or_default().to_owned();
     Request::of_volume(volume)
         .taking_over(owner)
         .command(view.name)
 }
 
-fn describe_topics(view: &View<'_>, topics: Result<&[Value], &Error>) -> String {
+fn describe_topics(view: &View<'_>, topics: Result<&[RivvenTopic], &Error>) -> String {
     let serves = format!(
         "{} serves from volume {}",
         view.name,
-        text(&view.claim["spec"]["volumeName"])
+        view.volume_name().unwrap_or_default()
     );
     match topics.map(|all| all.iter().find(|it| !is_managed(it))) {
         Ok(None) => format!("{serves}, and its topics are managed."),
         Ok(Some(first)) => format!(
             "{serves}, but topic {} reports {}\nTo see all topics that need you: kubectl rivven status {}",
-            name_of(first),
+            facts::name(first),
             status(first),
             view.name
         ),
@@ -216,19 +213,19 @@ fn describe_topics(view: &View<'_>, topics: Result<&[Value], &Error>) -> String 
 }
 
 /// Under a new claim, the operator no longer deletes such records, because a person may have recovered them on purpose.
-fn returned_records(topic: &Value) -> Option<String> {
-    let created = DateTime::from_timestamp_millis(annotation(topic, TOPIC_MADE_AT)?.parse().ok()?)?;
+fn returned_records(topic: &RivvenTopic) -> Option<String> {
+    let created = DateTime::from_timestamp_millis(topic.metadata.load(TOPIC_MADE_AT)?)?;
     Some(format!(
         "Topic {} has replaced a deleted topic at {}. Older records that this volume still has may be readable again.",
-        name_of(topic),
+        facts::name(topic),
         created.to_rfc3339_opts(SecondsFormat::Secs, true)
     ))
 }
 
 fn describe_backups(view: &View<'_>) -> String {
-    let describe = |backup: &Value| {
-        let name = name_of(backup);
-        let Some(owner) = backup["status"]["archiveOwner"]["uid"].as_str().map(plain) else {
+    let describe = |backup: &RivvenBackup| {
+        let name = facts::name(backup);
+        let Some(owner) = archive_owner(backup).map(|it| plain(&it.uid)) else {
             if view.saves(backup) {
                 return format!("Backup {name} saves again.");
             }
@@ -241,7 +238,7 @@ fn describe_backups(view: &View<'_>) -> String {
             taking_over(view, Some(owner.clone()))
         } else {
             let owner = shell::word(&owner);
-            format!("kubectl annotate rivvenbackup {name} --overwrite {TAKE_OVER}={owner}")
+            format!("kubectl annotate rivvenbackup {name} --overwrite {TAKE_OVER_ARCHIVE}={owner}")
         };
         format!(
             "Backup {name} saves nothing, because its archive belongs to {owner}. Unless that owner still runs elsewhere, take the archive over: {command}"

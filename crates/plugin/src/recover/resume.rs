@@ -2,15 +2,17 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use rivven_fsm::recovery::{Abandonment, Record, abandon};
+use rivven_operator::annotations::RECOVERY;
 use rivven_operator::api::RivvenCluster;
 use rivven_operator::names;
+use rivven_operator::rebuild::recovery;
 use serde_json::{Value, json};
 
-use super::execute::{ATTEMPTS, unless_outdated, version};
+use super::evidence::usable_volume;
+use super::execute::{ATTEMPTS, annotating, unless_outdated};
 use super::messages::way_back;
-use super::observe::is_deleting;
-use crate::annotations::{ERASED, RECOVERY, annotation, recovery, unswitched_recovery};
-use crate::server::{Error, Server, name_of};
+use crate::facts::{self, ERASED, is_deleting, unswitched_recovery};
+use crate::server::{Error, Server};
 
 /// What has become of the cluster's recovery.
 pub enum Resumed {
@@ -24,7 +26,7 @@ pub async fn resume(server: &Server, name: &str) -> Result<Resumed, Error> {
     // The record that this command has replaced, and its replacement.
     let mut replaced = None;
     for _ in 0..ATTEMPTS {
-        let cluster = &server.cluster(name).await?;
+        let cluster = &server.read_cluster(name).await?;
         let Some(record) = unswitched_recovery(cluster) else {
             if write(server, cluster, json!({}), true).await? {
                 return Ok(recovery(cluster).map_or(Resumed::WithoutRecovery, Resumed::GoesOn));
@@ -33,7 +35,7 @@ pub async fn resume(server: &Server, name: &str) -> Result<Resumed, Error> {
         };
         match abandon(&record, running_on(server, name).await?.as_deref()) {
             Abandonment::Resume => {
-                if write(server, cluster, json!({ RECOVERY: ERASED }), true).await? {
+                if write(server, cluster, json!({ RECOVERY.key: ERASED }), true).await? {
                     return Ok(Resumed::Abandoned);
                 }
             }
@@ -81,41 +83,38 @@ fn refusal(name: &str, record: &Record) -> Error {
 
 async fn write_record(
     server: &Server,
-    cluster: &Value,
+    cluster: &RivvenCluster,
     record: &Record,
 ) -> Result<bool, kube::Error> {
-    let annotations = json!({ RECOVERY: json!(record).to_string() });
+    let annotations = json!({ RECOVERY.key: json!(record).to_string() });
     write(server, cluster, annotations, false).await
 }
 
 /// Returns false if the cluster has changed since it was read, because a recovery may have begun or gone on meanwhile.
 async fn write(
     server: &Server,
-    cluster: &Value,
+    cluster: &RivvenCluster,
     annotations: Value,
     ends_pause: bool,
 ) -> Result<bool, kube::Error> {
-    let mut patch = json!({ "metadata": version(cluster) });
-    patch["metadata"]["annotations"] = annotations;
+    let mut patch = json!({ "metadata": annotating(cluster, &annotations) });
     if ends_pause {
         patch["spec"] = json!({ "paused": null });
     }
     unless_outdated(
         server
-            .merge::<RivvenCluster>(name_of(cluster), &patch)
+            .merge::<RivvenCluster>(facts::name(cluster), &patch)
             .await,
     )
 }
 
 /// The volume of the broker, if its claim is bound, its pod runs, and neither is being deleted.
 async fn running_on(server: &Server, name: &str) -> Result<Option<String>, kube::Error> {
-    let claim = server
-        .get::<PersistentVolumeClaim>(&names::claim(name, 0))
-        .await?;
-    let pod = server.get::<Pod>(&names::pod(name, 0)).await?;
-    let is_in =
-        |object: &Value, phase: &str| object["status"]["phase"] == phase && !is_deleting(object);
-    let claim = claim.filter(|it| is_in(it, "Bound") && annotation(it, names::RESTORING).is_none());
-    let claim = claim.filter(|_| pod.is_some_and(|it| is_in(&it, "Running")));
-    Ok(claim.and_then(|it| it["spec"]["volumeName"].as_str().map(str::to_owned)))
+    let claim: Option<PersistentVolumeClaim> = server.read(&names::claim(name, 0)).await?;
+    let pod: Option<Pod> = server.read(&names::pod(name, 0)).await?;
+    let phase = pod
+        .filter(|it| !is_deleting(it))
+        .and_then(|it| it.status?.phase);
+    let claim = claim.filter(|it| !is_deleting(it) && phase.as_deref() == Some("Running"));
+    Ok(claim.as_ref().and_then(usable_volume).map(str::to_owned))
 }

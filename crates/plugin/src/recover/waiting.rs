@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rivven_fsm::recovery::{Object, Wait};
-use rivven_fsm::status::Reason;
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use tokio::time::{Instant, sleep};
 
 use super::messages::{object, status, taint};
-use super::observe::{View, text};
-use crate::server::{condition, name_of};
+use super::observe::View;
+use crate::facts::{Reports, name};
 use crate::text::{plain, say};
 
 /// How long Kubernetes, the operator or a backup may show no progress.
@@ -57,12 +57,12 @@ fn subject(view: &View<'_>, wait: Wait) -> String {
         Wait::Broker if view.seen.is_status_current => {
             format!(
                 "the broker; the cluster reports {}",
-                plain(text(&view.cluster["status"]["reason"]))
+                plain(view.cluster.reason().unwrap_or_default())
             )
         }
         Wait::Backup => match view
             .backup()
-            .and_then(|it| it["status"]["progress"].as_str())
+            .and_then(|it| it.status.as_ref()?.progress.as_ref())
         {
             Some(progress) => format!("the backup, which is at {}", plain(progress)),
             None => "the backup to save".to_owned(),
@@ -73,18 +73,24 @@ fn subject(view: &View<'_>, wait: Wait) -> String {
 
 /// The cluster reports the last failure for as long as the next attempt runs.
 fn is_retrying(view: &View<'_>) -> bool {
-    view.cluster["status"]["reason"] == Reason::RestoreFailed.as_str()
-        && view.job["status"]["ready"].as_u64() > Some(0)
+    let ready = view.job.as_ref().and_then(|it| it.status.as_ref()?.ready);
+    view.cluster.reports(Reason::RestoreFailed) && ready > Some(0)
 }
 
 fn limit(view: &View<'_>, wait: Wait) -> Duration {
     // `status.reason` may name a risk instead of the progress.
-    let cause = condition(&view.cluster, "Ready", "False").filter(|_| view.seen.is_status_current);
-    let reports = |reason: Reason| cause.is_some_and(|it| it["reason"] == reason.as_str());
+    let cause = view
+        .cluster
+        .condition(ConditionType::Ready, ConditionStatus::False);
+    let cause = cause.filter(|_| view.seen.is_status_current);
+    let reports = |reason: Reason| cause.is_some_and(|it| it.reason == reason.as_str());
     match wait {
         Wait::Deletion(Object::Pod) => {
-            let grace = view.pod["metadata"]["deletionGracePeriodSeconds"].as_u64();
-            Duration::from_secs(grace.unwrap_or(0)).saturating_add(AFTER_FAILURE)
+            let grace = view
+                .pod
+                .as_ref()
+                .and_then(|it| it.metadata.deletion_grace_period_seconds);
+            Duration::from_secs(grace.unwrap_or(0).unsigned_abs()).saturating_add(AFTER_FAILURE)
         }
         // Both take as long as the records need, and the operator reports their faults with other reasons.
         Wait::Broker if reports(Reason::Restoring) || reports(Reason::BrokersStarting) => {
@@ -99,7 +105,7 @@ fn limit(view: &View<'_>, wait: Wait) -> Duration {
 fn problem(view: &View<'_>, wait: Wait) -> String {
     match (wait, view.backup()) {
         (Wait::Deletion(Object::Pod), _) => {
-            let node = text(&view.pod["spec"]["nodeName"]);
+            let node = view.node_name().unwrap_or_default();
             format!("the broker's pod does not stop, and may still run on node {node}; {}", taint(node))
         }
         (Wait::Deletion(it), _) => format!("a finalizer or a pod blocks the deletion; see: kubectl describe {}", object(view, it)),
@@ -108,7 +114,7 @@ fn problem(view: &View<'_>, wait: Wait) -> String {
         (Wait::Backup, Some(backup)) => format!(
             "the broker serves, but its backup has not saved yet, and reports {}\nTo run it now: kubectl rivven backup {}",
             status(backup),
-            name_of(backup)
+            name(backup)
         ),
         _ => "the operator does not update the cluster's status; see docs/on-call.md#the-operator-is-down".to_owned(),
     }

@@ -4,7 +4,8 @@ use rivven_fsm::status::Reason;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::annotations::unswitched_recovery;
+use crate::facts::unswitched_recovery;
+use crate::lenient;
 use crate::server::name_of;
 use crate::text;
 
@@ -41,8 +42,9 @@ impl Why {
 
     /// Replaces the remedy of a pause during a recovery, because to end that pause could start an empty broker.
     pub(super) fn heed_recovery(&mut self, cluster: &Value) {
-        if let Some(record) = unswitched_recovery(cluster)
-            && self.reason == Reason::Paused.as_str()
+        if self.reason == Reason::Paused.as_str()
+            && let Ok(typed) = lenient::read(cluster.clone())
+            && let Some(record) = unswitched_recovery(&typed)
         {
             let namespace = cluster["metadata"]["namespace"]
                 .as_str()

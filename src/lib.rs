@@ -32,4 +32,4 @@ mod user;
 
 pub use k8s::write::executor::{Executor, MayWrite};
 pub use observer::Observer;
-pub use shared::{canary, evidence, rebuild};
+pub use shared::{accepted_spec, canary, evidence, rebuild};

@@ -7,17 +7,16 @@ use rivven_fsm::change::{self, PodOptions};
 use super::revision::Revision;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{RivvenCluster, RivvenClusterSpec};
-use crate::shared::accepted_spec::is_within_limits;
+use crate::shared::accepted_spec::{self, is_within_limits};
 
 pub(super) type History = change::History<Revision>;
 
-const ACCEPTED: Annotation<Json<Revision>> = annotations::ACCEPTED_SPEC.holding();
 const LAST_GOOD: Annotation<Json<Revision>> = annotations::PROVEN_SPEC.holding();
 
 pub(super) fn read(object: &ObjectMeta) -> History {
     let is_valid = |revision: &Revision| is_within_limits(&revision.spec);
     History {
-        accepted: object.load(ACCEPTED).filter(is_valid),
+        accepted: accepted_spec::read(object).filter(is_valid),
         last_good: object.load(LAST_GOOD).filter(is_valid),
         halt: object.load(annotations::HALTED),
         upgrade_from: object.load(annotations::UPGRADE_FROM),
@@ -25,7 +24,9 @@ pub(super) fn read(object: &ObjectMeta) -> History {
 }
 
 pub(super) fn write(object: &mut ObjectMeta, history: &History) {
-    object.store_any(ACCEPTED, history.accepted.as_ref());
+    if let Some(accepted) = &history.accepted {
+        accepted_spec::write(object, accepted);
+    }
     object.store_any(LAST_GOOD, history.last_good.as_ref());
     object.store_any(annotations::HALTED, history.halt.as_ref());
     object.store_any(annotations::UPGRADE_FROM, history.upgrade_from.as_ref());

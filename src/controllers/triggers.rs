@@ -24,7 +24,7 @@ use crate::k8s::remembered::record_id;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::reconcile::Context;
-use crate::shared::accepted_spec::ACCEPTED;
+use crate::shared::accepted_spec;
 use crate::shared::summary::{may_lack_records, refusal_of_records, summary};
 use crate::topic::observe::proxy_rules;
 
@@ -120,7 +120,7 @@ impl Triggers {
             let tls = compare::hash(&json!(tls.map(|key| data.get(key))));
             self.clusters.send_if_changed(cluster.clone(), "tls", &tls);
             // Topics and retention inherit from the accepted spec too.
-            if let Some(config) = map.annotations().load(ACCEPTED).map(|it| it.config) {
+            if let Some(config) = accepted_spec::of_cluster(map.annotations()).map(|it| it.config) {
                 let inherited = format!(
                     "{} {} {}",
                     config.log_retention_hours,

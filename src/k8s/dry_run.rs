@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DeleteParams, PostParams};
 use kube::{Resource, ResourceExt};
+use rivven_contract::foreign::is_over_quota;
 use rivven_fsm::change::pod_check::DryRun;
 use serde_json::{Value, json};
 
@@ -97,8 +98,7 @@ pub(crate) async fn replacement_refusal(reader: &Reader, set: &StatefulSet) -> O
         error => in_words(&error),
     };
     // The present StatefulSet still counts against a quota.
-    let says_nothing =
-        why.contains("exceeded quota") || NOT_POSSIBLE.iter().any(|text| why.contains(text));
+    let says_nothing = is_over_quota(&why) || NOT_POSSIBLE.iter().any(|text| why.contains(text));
     (!says_nothing).then(|| redact::sanitize(&why, &[]))
 }
 
@@ -137,7 +137,7 @@ async fn create(
     if NOT_POSSIBLE.iter().any(|text| why.contains(text)) {
         return Ok(DryRun::Passed);
     }
-    if let Some(name) = replaces.filter(|_| why.contains("exceeded quota"))
+    if let Some(name) = replaces.filter(|_| is_over_quota(&why))
         && let Some(running) = api.get_opt(name).await?
         && let Some((running, new)) = running.spec.zip(pod.spec.as_ref())
         // A quota for another priority class does not count the running pod. Without one, both have the default.

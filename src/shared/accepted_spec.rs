@@ -7,15 +7,26 @@ use rivven_fsm::status::ConditionType;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::annotations::{self, Annotation, Annotations, Json};
+use crate::annotations::{self, Annotations};
 use crate::api::{InheritedMetadata, RivvenCluster, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
 
-/// The annotation without what the operator has chosen for the pod.
-pub(crate) const ACCEPTED: Annotation<Json<RivvenClusterSpec>> =
-    annotations::ACCEPTED_SPEC.holding();
+/// Reads the spec that is recorded on an object, or a part of what is recorded with it. Whether that object is to be
+/// trusted differs by purpose, so the caller checks it.
+pub fn read<T: Serialize + DeserializeOwned>(holder: &impl Annotations) -> Option<T> {
+    holder.load(annotations::ACCEPTED_SPEC.holding::<T>())
+}
+
+/// The same for the spec of a cluster, without what the operator has chosen for the pod.
+pub(crate) fn of_cluster(holder: &impl Annotations) -> Option<RivvenClusterSpec> {
+    read(holder)
+}
+
+pub(crate) fn write<T: Serialize + DeserializeOwned>(holder: &mut impl Annotations, spec: &T) {
+    holder.store(annotations::ACCEPTED_SPEC.holding::<T>(), spec);
+}
 
 pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<RivvenClusterSpec> {
     accepted(caches, cluster).filter(is_within_limits)
@@ -30,16 +41,15 @@ pub(crate) fn sidecar_image(caches: &Caches, cluster: ObjectKey<'_>) -> Option<S
 /// Returns a part of the accepted revision, which is recorded on the StatefulSet. While an expansion replaces
 /// that, the brokers serve, and the copy on the ConfigMap counts.
 fn accepted<T: Serialize + DeserializeOwned>(caches: &Caches, cluster: ObjectKey<'_>) -> Option<T> {
-    let annotation = annotations::ACCEPTED_SPEC.holding::<T>();
     let name = names::stateful_set(cluster.name);
     match caches.stateful_sets.get(cluster.namespace, &name) {
-        Some(set) => set.annotations().load(annotation),
-        None => caches
-            .config_maps
-            .get(cluster.namespace, &names::config_map(cluster.name))
-            .filter(|map| map.annotations().has(annotations::REPLACED))?
-            .annotations()
-            .load(annotation),
+        Some(set) => read(set.annotations()),
+        None => {
+            let name = names::config_map(cluster.name);
+            let map = caches.config_maps.get(cluster.namespace, &name)?;
+            let is_replaced = map.annotations().has(annotations::REPLACED);
+            is_replaced.then(|| read(map.annotations()))?
+        }
     }
 }
 
@@ -77,5 +87,5 @@ pub(crate) fn inherited_metadata(
     let map = caches
         .config_maps
         .get(cluster.namespace, &names::config_map(cluster.name))?;
-    Some(map.annotations().load(ACCEPTED)?.inherited_metadata)
+    Some(of_cluster(map.annotations())?.inherited_metadata)
 }

@@ -12,6 +12,7 @@ use rivven_fsm::backup::DAMAGE_ID_PREFIX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::accepted_spec;
 use crate::annotations::{self, Annotations};
 use crate::api::PodTemplate;
 use crate::api::backup::{Destination, TopicChoice};
@@ -239,7 +240,7 @@ pub(crate) fn require_follower_node(pod: &mut Template, archive: &Destination) {
 /// Records on a Job or a CronJob the spec that its pods run. They keep the rights of that spec while a
 /// later one is refused.
 pub(crate) fn record_spec<S: Serialize + DeserializeOwned>(metadata: &mut ObjectMeta, spec: &S) {
-    metadata.store(annotations::ACCEPTED_SPEC.holding::<S>(), spec);
+    accepted_spec::write(metadata, spec);
 }
 
 /// Returns the spec of the `owner`'s CronJob with this name, or else of its Job that has not ended.
@@ -249,8 +250,7 @@ pub(crate) fn running_spec<S: Serialize + DeserializeOwned>(
     name: &str,
 ) -> Option<S> {
     let spec_of = |metadata: &ObjectMeta| {
-        let spec = metadata.load(annotations::ACCEPTED_SPEC.holding::<S>());
-        spec.filter(|_| is_controlled(metadata, owner.uid))
+        accepted_spec::read(metadata).filter(|_| is_controlled(metadata, owner.uid))
     };
     if let Some(cron_job) = caches.cron_jobs.get(owner.namespace, name) {
         return spec_of(&cron_job.metadata);

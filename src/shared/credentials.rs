@@ -116,7 +116,7 @@ pub(crate) async fn running_credentials(
         // Skip parsing without TLS and users, the usual case: thousands of topics may call this.
         let secured =
             template.has(annotations::CERTIFICATE_HASH) || template.has(annotations::USERS);
-        secured.then(|| set.annotations().load(super::accepted_spec::ACCEPTED))?
+        secured.then(|| super::accepted_spec::of_cluster(set.annotations()))?
     };
     // Boxed, because both would be part of the future of every topic and canary.
     if let Some(spec) = spec().map(Box::new) {

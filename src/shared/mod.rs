@@ -2,7 +2,7 @@
 //! another.
 
 pub(crate) mod accepted_connect;
-pub(crate) mod accepted_spec;
+pub mod accepted_spec;
 pub(crate) mod access;
 pub(crate) mod acls;
 pub(crate) mod archive;

@@ -1,5 +1,6 @@
 //! Errors of a broker. They arrive as text only, so they are classified by prefix (observed on 0.0.22).
 
+use rivven_contract::foreign::NO_SPACE;
 use rivven_protocol::Response;
 
 /// Classes of refusal.
@@ -40,7 +41,6 @@ const PREFIXES: &[(&str, Class)] = &[
     ("FENCED_LEADER_EPOCH", Class::NotLeader),
     ("Not leader", Class::NotLeader),
     ("Not the leader", Class::NotLeader),
-    ("I/O error: No space left on device", Class::DiskFull),
     (Refused::DISK_FULL, Class::DiskFull),
     (Refused::QUOTA_EXCEEDED, Class::OverQuota),
     ("RATE_LIMIT_EXCEEDED", Class::Overloaded),
@@ -56,6 +56,12 @@ impl Class {
             .find(|(prefix, _)| message.starts_with(prefix))
         {
             Some((_, class)) => *class,
+            None if message
+                .strip_prefix("I/O error: ")
+                .is_some_and(|it| it.starts_with(NO_SPACE)) =>
+            {
+                Self::DiskFull
+            }
             None if message.ends_with("already exists") => Self::AlreadyExists,
             None => Self::Other,
         }
@@ -82,6 +88,11 @@ impl Refused {
     pub fn is_pause(message: &str) -> bool {
         let codes = [Self::DISK_FULL, Self::STORAGE_ERROR, Self::QUOTA_EXCEEDED];
         codes.iter().any(|code| message.starts_with(code))
+    }
+
+    /// Whether the message says that a consumer group is unknown, as it is until its first commit.
+    pub fn is_unknown_group(message: &str) -> bool {
+        message.starts_with("Consumer group")
     }
 
     /// Whether the topic is on the volume, but the broker could not open it.

@@ -8,6 +8,7 @@ pub mod backup;
 pub mod canary;
 pub mod checkpoint;
 pub mod disk;
+pub mod foreign;
 pub mod keys;
 pub mod lag;
 pub mod pattern;

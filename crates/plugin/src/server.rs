@@ -16,7 +16,7 @@ use kube::{Api, Client, ResourceExt};
 use rivven_fsm::Kind;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, resource};
 use rivven_operator::k8s::caches::shallow::Shallow;
-use rivven_operator::names;
+use rivven_operator::{accepted_spec, names};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -214,12 +214,8 @@ pub fn accepted(object: &impl ResourceExt, cluster: &RivvenCluster) -> Option<Ri
     let is_its = |owner: &OwnerReference| {
         owner.controller == Some(true) && Some(&owner.uid) == cluster.uid().as_ref()
     };
-    let carried = object.annotations().get(names::ACCEPTED_SPEC)?;
-    if object.owner_references().iter().any(is_its) {
-        serde_json::from_str(carried).ok()
-    } else {
-        None
-    }
+    accepted_spec::read(object.annotations())
+        .filter(|_| object.owner_references().iter().any(is_its))
 }
 
 /// A client and its default namespace.

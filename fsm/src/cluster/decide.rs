@@ -33,7 +33,7 @@ fn decision(observed: &Observation, forecast: Forecaster) -> Decision<Step> {
     let (meta, context) = (&observed.meta, &PlanContext::new(observed));
     let intent = match observed.deletion {
         Some(deletion) if meta.is_orphaning => deletion::orphaning(observed, deletion),
-        _ => with_canary(context, intent(context, forecast)),
+        _ => with_losses_and_faults(context, intent(context, forecast)),
     };
     let intent = intent.with_findings(serving::findings(context));
     let conditions: Vec<_> = intent
@@ -125,8 +125,8 @@ fn intent(context: &PlanContext<'_>, forecast: Forecaster) -> Intent<Step> {
     Intent { plan, ..intent }
 }
 
-/// Adds what the canary and the sidecars show.
-fn with_canary(context: &PlanContext<'_>, intent: Intent<Step>) -> Intent<Step> {
+/// Adds the losses and faults that are reported whatever the intent is, and the steps that look for them.
+fn with_losses_and_faults(context: &PlanContext<'_>, intent: Intent<Step>) -> Intent<Step> {
     let observed = context.observed;
     if observed.deletion.is_some() || matches!(observed.admission.outcome, Admission::Refused(_)) {
         return intent;

@@ -217,47 +217,86 @@ pub enum Step {
     Job(JobStep),
 }
 
+enum Order {
+    InTurn,
+    Background,
+}
+
+/// What a step does if it was decided on a stale cache.
+#[derive(PartialEq)]
+enum Risk {
+    Harmless,
+    NeedsLiveRead,
+}
+
+#[derive(PartialEq)]
+enum Audience {
+    User,
+    /// The step only records what the operator must remember, so it has no Event.
+    Operator,
+}
+
 impl Step {
-    /// Whether the step stops no broker, and nothing waits for it.
-    pub const fn is_background(&self) -> bool {
-        matches!(
-            self,
-            Self::CreateCanary { .. }
-                | Self::RecordAborted { .. }
-                | Self::RecordLosses { .. }
-                | Self::LabelClaim { .. }
-                | Self::RecordNamespaces { .. }
-                | Self::CreateCa
-                | Self::RecordCa { .. }
-                | Self::RecordCaPublication { .. }
-                | Self::IssueCertificate { .. }
-                | Self::UpdateSecret { .. }
-                | Self::RecordCaReplacement
-                | Self::RefreshPod { .. }
-                | Self::Job(_)
-        )
+    /// The match is exhaustive, so that a new step does not compile without its policy.
+    const fn class(&self) -> (Order, Risk, Audience) {
+        use Audience::{Operator, User};
+        use Order::{Background, InTurn};
+        use Risk::{Harmless, NeedsLiveRead};
+        match self {
+            Self::CreateCanary { .. } => (Background, Harmless, User),
+            Self::RecordAborted { .. }
+            | Self::RecordLosses { .. }
+            | Self::LabelClaim { .. }
+            | Self::RecordNamespaces { .. }
+            | Self::RecordCa { .. } => (Background, Harmless, Operator),
+            Self::RecordCaPublication { .. } | Self::RecordCaReplacement => {
+                (Background, NeedsLiveRead, Operator)
+            }
+            Self::CreateCa
+            | Self::IssueCertificate { .. }
+            | Self::UpdateSecret { .. }
+            | Self::RefreshPod { .. }
+            | Self::Job(_) => (Background, NeedsLiveRead, User),
+            Self::AddFinalizer
+            | Self::MarkFormed
+            | Self::TryExpansion { .. }
+            | Self::RecordMoves { .. } => (InTurn, Harmless, Operator),
+            Self::RemoveFinalizer
+            | Self::RecordGrowth { .. }
+            | Self::RecordEmpty { .. }
+            | Self::RecordRebuild(_) => (InTurn, NeedsLiveRead, Operator),
+            // A new pod template restarts the brokers, and a restore overwrites a volume.
+            Self::Apply(Object::StatefulSet | Object::RestoreJob)
+            | Self::DeleteObject { .. }
+            | Self::CreateVolume
+            | Self::ReleaseVolume { .. }
+            | Self::AdoptVolume { .. }
+            | Self::HaltRollout { .. }
+            | Self::ExpandVolume { .. }
+            | Self::OrphanStatefulSet { .. }
+            | Self::Scale { .. }
+            | Self::ChangeVoters { .. }
+            | Self::TransferController { .. }
+            | Self::Reassign { .. }
+            | Self::RestartPod { .. }
+            | Self::DeletePod { .. }
+            | Self::DeleteStatefulSet { .. }
+            | Self::DeleteVolume { .. }
+            | Self::ResizePod { .. }
+            | Self::StartEmpty
+            | Self::RetainVolume { .. } => (InTurn, NeedsLiveRead, User),
+            Self::Apply(_)
+            | Self::Bootstrap { .. }
+            | Self::ElectLeaders { .. }
+            | Self::AddLearner { .. }
+            | Self::KeepVolume { .. }
+            | Self::RecordCanary(_) => (InTurn, Harmless, User),
+        }
     }
 
-    /// Whether the step only records what the operator must remember, which is of no interest to a user.
-    const fn is_bookkeeping(&self) -> bool {
-        matches!(
-            self,
-            Self::AddFinalizer
-                | Self::RemoveFinalizer
-                | Self::MarkFormed
-                | Self::TryExpansion { .. }
-                | Self::RecordGrowth { .. }
-                | Self::RecordMoves { .. }
-                | Self::RecordEmpty { .. }
-                | Self::RecordRebuild(_)
-                | Self::RecordAborted { .. }
-                | Self::RecordLosses { .. }
-                | Self::LabelClaim { .. }
-                | Self::RecordNamespaces { .. }
-                | Self::RecordCa { .. }
-                | Self::RecordCaPublication { .. }
-                | Self::RecordCaReplacement
-        )
+    /// Whether the step stops no broker, and nothing waits for it.
+    pub const fn is_background(&self) -> bool {
+        matches!(self.class().0, Order::Background)
     }
 
     /// The state of the canary that the step records.
@@ -355,27 +394,10 @@ impl Step {
 impl ReconcileStep for Step {
     fn policy(&self) -> StepPolicy {
         let is_of_canary = self.canary().is_some();
-        let is_harmless = match self {
-            // A new pod template restarts the brokers, and a restore overwrites a volume.
-            Self::Apply(object) => !matches!(object, Object::StatefulSet | Object::RestoreJob),
-            Self::AddFinalizer
-            | Self::Bootstrap { .. }
-            | Self::MarkFormed
-            | Self::ElectLeaders { .. }
-            | Self::TryExpansion { .. }
-            | Self::AddLearner { .. }
-            | Self::RecordMoves { .. }
-            | Self::KeepVolume { .. }
-            | Self::RecordAborted { .. }
-            | Self::RecordLosses { .. }
-            | Self::RecordNamespaces { .. }
-            | Self::RecordCa { .. }
-            | Self::LabelClaim { .. } => true,
-            _ => is_of_canary,
-        };
+        let (_, risk, audience) = self.class();
         if self.is_background() {
             return StepPolicy {
-                needs_live_read: !is_harmless,
+                needs_live_read: risk == Risk::NeedsLiveRead,
                 runs_without_status: matches!(
                     self,
                     Self::RecordLosses { .. }
@@ -385,13 +407,13 @@ impl ReconcileStep for Step {
                         }
                 ),
                 reports_success: !is_of_canary,
-                has_event: !self.is_bookkeeping(),
+                has_event: audience == Audience::User,
                 precedes_status: is_of_canary,
                 ..StepPolicy::background(self)
             };
         }
         StepPolicy {
-            needs_live_read: !is_harmless,
+            needs_live_read: risk == Risk::NeedsLiveRead,
             // External access neither blocks the brokers nor waits for them.
             runs_after_failure: self.is_external_access(),
             // The brokers must not stop for a volume expansion that was rejected.
@@ -399,7 +421,7 @@ impl ReconcileStep for Step {
             runs_first: is_of_canary,
             // The phase reports the canary's results.
             reports_success: !is_of_canary,
-            has_event: !self.is_bookkeeping(),
+            has_event: audience == Audience::User,
             precedes_status: is_of_canary
                 || *self == Self::RecordRebuild(rebuild::Stage::Protected),
             removes_finalizer: *self == Self::RemoveFinalizer,

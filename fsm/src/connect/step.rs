@@ -43,6 +43,28 @@ pub enum Step {
 }
 
 impl Step {
+    const fn needs_live_read(&self) -> bool {
+        match self {
+            Self::AddFinalizer
+            | Self::CreateTopic { .. }
+            | Self::RecordPacks
+            | Self::ValidateConnectors
+            | Self::Apply(
+                Object::Service
+                | Object::ServiceMonitor
+                | Object::Certificate
+                | Object::NetworkPolicy
+                | Object::CheckJob,
+            ) => false,
+            Self::Apply(_)
+            | Self::DeleteWorker { .. }
+            | Self::DeleteObject { .. }
+            | Self::RemoveFinalizer
+            | Self::CommitStartOffsets { .. }
+            | Self::Job(_) => true,
+        }
+    }
+
     /// The step that deletes a worker, unless its Deployment or Job is gone or being deleted.
     pub fn delete(worker: &Worker) -> Option<Self> {
         let deployment = worker
@@ -63,7 +85,7 @@ impl ReconcileStep for Step {
             Self::RecordPacks | Self::ValidateConnectors | Self::Job(_)
         ) {
             return StepPolicy {
-                needs_live_read: matches!(self, Self::Job(_)),
+                needs_live_read: self.needs_live_read(),
                 has_event: *self != Self::RecordPacks,
                 ..StepPolicy::background(self)
             };
@@ -73,18 +95,7 @@ impl ReconcileStep for Step {
                 Self::CreateTopic { .. } | Self::CommitStartOffsets { .. } => Reason::BrokerRefused,
                 _ => Reason::StepFailed,
             },
-            needs_live_read: !matches!(
-                self,
-                Self::AddFinalizer
-                    | Self::CreateTopic { .. }
-                    | Self::Apply(
-                        Object::Service
-                            | Object::ServiceMonitor
-                            | Object::Certificate
-                            | Object::NetworkPolicy
-                            | Object::CheckJob
-                    )
-            ),
+            needs_live_read: self.needs_live_read(),
             // The other steps expect a refused topic to exist.
             runs_after_rejection: matches!(self, Self::CreateTopic { .. }),
             has_event: !matches!(self, Self::AddFinalizer | Self::RemoveFinalizer),

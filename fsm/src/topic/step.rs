@@ -79,15 +79,18 @@ impl ReconcileStep for Step {
             } else {
                 Reason::StepFailed
             },
-            needs_live_read: !matches!(
-                self,
+            needs_live_read: match self {
                 Self::Claim { .. }
-                    | Self::Create { .. }
-                    | Self::Grow { .. }
-                    | Self::KeepLimits
-                    | Self::HandOver { .. }
-                    | Self::RemoveFinalizer { .. }
-            ),
+                | Self::Create { .. }
+                | Self::Grow { .. }
+                | Self::KeepLimits
+                | Self::HandOver { .. }
+                | Self::RemoveFinalizer { .. } => false,
+                Self::Empty { .. }
+                | Self::AdoptRecords
+                | Self::Configure { .. }
+                | Self::DeleteTopic => true,
+            },
             detects_stale_object: matches!(
                 self,
                 Self::Claim { .. } | Self::HandOver { .. } | Self::RemoveFinalizer { .. }

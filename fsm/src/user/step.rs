@@ -23,7 +23,14 @@ impl ReconcileStep for Step {
         StepPolicy {
             // A stale cache may show the previous request, and a second rotation would end a password in use.
             // The other steps can be a part of ending a login or a password, and repeating them does no harm.
-            needs_live_read: matches!(self, Self::StagePassword | Self::RevokePasswords),
+            needs_live_read: match self {
+                Self::StagePassword | Self::RevokePasswords => true,
+                Self::AddFinalizer
+                | Self::Apply
+                | Self::PromotePassword
+                | Self::ExpirePassword
+                | Self::RemoveFinalizer => false,
+            },
             has_event: !matches!(self, Self::AddFinalizer | Self::RemoveFinalizer),
             removes_finalizer: *self == Self::RemoveFinalizer,
             ..StepPolicy::named(self)

@@ -1,6 +1,7 @@
 //! Requests for the canary topic, and the interpretation of their responses.
 
 use hyper::body::Bytes;
+use rivven_broker_client::Class;
 use rivven_fsm::cluster::canary::{Ends, Topic};
 use rivven_protocol::{Request as Wire, Response};
 use tokio::time::Instant;
@@ -49,9 +50,10 @@ impl Request for WriteCanary<'_> {
         let end = FindCanary(topic).send(connection).await?;
         // The pod's status may not show a restart yet. A write would raise the end of an older volume.
         if Some(end) < self.known_end {
-            return Err(Error::refused(format!(
-                "Topic not found: {topic} is another topic than before"
-            )));
+            return Err(Error::Refused {
+                class: Class::NotFound,
+                words: format!("{topic} is another topic than before"),
+            });
         }
         let record = Wire::Publish {
             topic: topic.to_owned(),

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use rivven_broker_client::Refused;
 use rivven_fsm::retention::{Aged, Dated, Millis};
 use rivven_protocol::{Request as Wire, Response};
 
@@ -207,7 +208,7 @@ pub(in crate::broker) async fn group_offsets(
     match connection.exchange(request).await {
         Ok(Response::GroupDescription { offsets, .. }) => Ok(offsets),
         Ok(other) => Err(unexpected("describe_group", &other)),
-        Err(Error::Refused { words, .. }) if words.starts_with("Consumer group") => {
+        Err(Error::Refused { words, .. }) if Refused::is_unknown_group(&words) => {
             Ok(HashMap::new())
         }
         Err(error) => Err(error),

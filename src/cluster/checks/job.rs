@@ -1,6 +1,7 @@
 //! Renders the Job that shows whether the changed pod of a single broker can start.
 
 use k8s_openapi::api::batch::v1::Job;
+use rivven_contract::foreign::is_over_quota;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Room, Trial};
 use rivven_fsm::facts::Presence;
@@ -87,7 +88,7 @@ pub(super) async fn of_change(
     let trial = dry_run::pod_of(&object::typed::<Job>(&job(&whole)), whole.clone().into());
     Some(
         match dry_run::admit(&observer.reader, key.namespace, &trial, None).await {
-            DryRun::Refused(why) if why.contains("exceeded quota") => job(&least),
+            DryRun::Refused(why) if is_over_quota(&why) => job(&least),
             _ => job(&whole),
         },
     )

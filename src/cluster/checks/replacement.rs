@@ -1,6 +1,5 @@
 //! Checks that the StatefulSet of release 0.1 can be deleted and created again, before it is deleted.
 
-use rivven_fsm::cluster::rebuild::Rebuild;
 use serde_json::Value;
 
 use crate::cluster::observe::cluster::LiveCluster;
@@ -14,11 +13,11 @@ use crate::k8s::{dry_run, object};
 pub(crate) async fn refused_replacement(
     reader: &Reader,
     live: &LiveCluster<'_>,
-    rebuild: &Rebuild,
+    is_single_broker: bool,
     desired: Option<&Value>,
 ) -> Option<String> {
     let (set, desired) = (live.stateful_set.as_ref()?, desired?);
-    if set.deleting || !live.has_unprotected_volume(rebuild.is_for_single_broker()) {
+    if set.deleting || !live.has_unprotected_volume(is_single_broker) {
         return None;
     }
     let why = if !set.foreign_finalizers.is_empty() {

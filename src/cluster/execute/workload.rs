@@ -8,7 +8,7 @@ use kube::api::{Patch, PatchParams};
 use rivven_fsm::cluster::{LiveBudget, Object};
 use serde_json::{Value, json};
 
-use crate::annotations::{self, Annotations};
+use crate::annotations::{self};
 use crate::cluster::render::allows_no_eviction;
 use crate::cluster::view::ClusterView;
 use crate::k8s::admitted::Admitted;
@@ -19,7 +19,7 @@ use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::k8s::{merge, written};
 use crate::names;
-use crate::shared::accepted_spec::ACCEPTED;
+use crate::shared::accepted_spec;
 use rivven_fsm::change::Halt;
 
 pub(super) struct Workload<'a> {
@@ -93,7 +93,7 @@ impl Workload<'_> {
 
     pub(super) async fn restart_pod(&self, ordinal: u32, uid: &str) -> StepResult {
         let pod = names::pod(self.cluster.name, ordinal);
-        let spec = self.live_metadata().load(ACCEPTED);
+        let spec = accepted_spec::of_cluster(&self.live_metadata());
         let live = self.view.live.get(&Object::PodDisruptionBudget);
         let requested = live
             .and(spec)

@@ -14,7 +14,7 @@ pub(super) mod ignored;
 pub(super) mod live;
 pub(super) mod monitor;
 pub(super) mod namespaces;
-pub(super) mod node;
+mod node;
 pub(super) mod objects;
 pub(super) mod own_ca;
 pub(super) mod protection;

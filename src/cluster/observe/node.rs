@@ -5,33 +5,19 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use rivven_fsm::cluster::FailedNode;
-use rivven_fsm::cluster::rebuild::Rebuild;
 use rivven_fsm::facts::{Claim, Pod};
 
 use super::basis::Basis;
 use crate::errors::in_words;
 use crate::k8s::pod;
 use crate::k8s::pod_spec::HOSTNAME_LABEL;
-use crate::k8s::redact::sanitize;
 use crate::shared::brokers::broker_pod;
 use crate::shared::rebuild::recorded;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const NAME_FIELD: &str = "metadata.name";
 
-pub(crate) async fn with_node(basis: &Basis<'_>, mut rebuild: Rebuild) -> Rebuild {
-    if rebuild.on_node_loss.is_some() && !basis.observer.settings.node_recovery {
-        rebuild.shortfalls.push("storage.rebuild.onNodeLoss has no effect, because the operator may not read nodes; set nodeRecovery.enabled in its chart".to_owned());
-    }
-    match Box::pin(failed_node(basis)).await {
-        Ok(node) => rebuild.failed_node = node,
-        // The node may have returned meanwhile, so the delay begins again.
-        Err(error) => rebuild.unreadable_node = Some(sanitize(&error, &[])),
-    }
-    rebuild
-}
-
-async fn failed_node(basis: &Basis<'_>) -> Result<Option<FailedNode>, String> {
+pub(super) async fn failed_node(basis: &Basis<'_>) -> Result<Option<FailedNode>, String> {
     let (observer, owner) = (basis.observer, basis.live);
     let [broker] = basis.brokers else {
         return Ok(None);

@@ -6,10 +6,12 @@ use kube::ResourceExt;
 use rivven_contract::versions::NEWEST;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::{Mode, Rebuild, Stage};
-use rivven_fsm::facts::{Broker, Pod};
+use rivven_fsm::facts::Pod;
 use rivven_fsm::status::{ConditionType, Reason};
 
+use super::basis::Basis;
 use super::cluster::LiveCluster;
+use super::node::failed_node;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::{self as api, RestoreFrom, TopicChoice};
 use crate::api::security::named_ca;
@@ -38,49 +40,89 @@ pub(crate) struct Source {
     pub is_of_other_cluster: bool,
 }
 
-/// Returns the state of the rebuild, and the backup to write if it can be used.
-pub(crate) fn observe(
+/// The backup from which a rebuild would restore.
+#[derive(Default)]
+pub(crate) struct Backup {
+    /// Empty if the cluster has none, or a person must choose one.
+    name: String,
+    problem: Option<String>,
+    is_awaited: bool,
+    is_running: bool,
+    shortfalls: Vec<String>,
+}
+
+pub(crate) async fn observe(
+    basis: &Basis<'_>,
+    in_force: &Revision,
+    mut backup: Backup,
+    refused_replacement: Option<String>,
+) -> Rebuild {
+    let (live, is_single) = (basis.live, !in_force.capabilities().clustering);
+    let all = live.cluster.annotations();
+    let settings = in_force.spec.storage.rebuild.as_ref().filter(|_| is_single);
+    let automatic = settings.and_then(api::Rebuild::automatic_delay);
+    let on_node_loss = settings.and_then(|it| it.node_loss_delay(live.has_new_defaults));
+    if on_node_loss.is_some() && !basis.observer.settings.node_recovery {
+        backup.shortfalls.push("storage.rebuild.onNodeLoss has no effect, because the operator may not read nodes; set nodeRecovery.enabled in its chart".to_owned());
+    }
+    // The spec lacks the size if the volume was expanded by hand or adopted. A static volume can be far larger than its
+    // claim has asked for, and no other volume may be as large.
+    let claim = basis.brokers.first().and_then(|it| it.claim.as_ref());
+    let size = claim.and_then(|it| Some(it.capacity?.min(it.requested)));
+    let recorded_bytes = recorded(live.cluster).volume_bytes.filter(|_| is_single);
+    let node = Box::pin(failed_node(basis)).await;
+    Rebuild {
+        mode: is_single.then(|| automatic.map_or(Mode::OnRequest, Mode::Automatic)),
+        stage: live.rebuild,
+        requested: is_single && all.has(annotations::REBUILD),
+        creates_placeholders: live.creates_placeholders(),
+        backup_problem: backup.problem,
+        awaits_backup: backup.is_awaited,
+        shortfalls: backup.shortfalls,
+        backup_running: backup.is_running,
+        on_node_loss,
+        // The node may have returned meanwhile, so the delay begins again.
+        unreadable_node: node.as_ref().err().map(|it| sanitize(it, &[])),
+        failed_node: node.unwrap_or_default(),
+        backup: backup.name,
+        recorded_bytes,
+        unrecorded_bytes: size.filter(|_| is_single && size != recorded_bytes),
+        is_blank: is_single && live.first_pod.as_deref().is_some_and(refuses_volume),
+        is_first_pod: is_single && live.is_first_pod,
+        is_restored: is_single && all.has(annotations::RESTORED),
+        refused_replacement,
+    }
+}
+
+/// Returns the state of the backup, and what to write from it if it can be used.
+pub(crate) fn backup(
     known: Known<'_>,
     live: &LiveCluster<'_>,
     in_force: &Revision,
     now: DateTime<Utc>,
-) -> (Rebuild, Option<Source>) {
-    let mut rebuild = Rebuild {
-        stage: live.rebuild,
-        creates_placeholders: live.creates_placeholders(),
-        ..Rebuild::default()
-    };
+) -> (Backup, Option<Source>) {
+    let mut state = Backup::default();
     if in_force.capabilities().clustering {
-        return (rebuild, None);
+        return (state, None);
     }
-    let (settings, all) = (
-        in_force.spec.storage.rebuild.as_ref(),
-        live.cluster.annotations(),
-    );
-    rebuild.on_node_loss = settings.and_then(|it| it.node_loss_delay(live.has_new_defaults));
-    let automatic = settings.and_then(api::Rebuild::automatic_delay);
-    rebuild.mode = Some(automatic.map_or(Mode::OnRequest, Mode::Automatic));
-    rebuild.requested = all.has(annotations::REBUILD);
-    rebuild.is_blank = live.first_pod.as_deref().is_some_and(refuses_volume);
-    rebuild.is_first_pod = live.is_first_pod;
-    rebuild.is_restored = all.has(annotations::RESTORED);
-
-    let chosen = choose_backup(known.caches, live, settings, rebuild.requested);
-    rebuild.backup = chosen.clone().unwrap_or_default();
+    let settings = in_force.spec.storage.rebuild.as_ref();
+    let is_requested = live.cluster.annotations().has(annotations::REBUILD);
+    let chosen = choose_backup(known.caches, live, settings, is_requested);
+    state.name = chosen.clone().unwrap_or_default();
     // Without `storage.rebuild`, nobody has asked to be warned of a backup before it is needed.
     if settings.is_none() && !live.rebuild.lacks_volume() {
-        return (rebuild, None);
+        return (state, None);
     }
     let source = chosen.and_then(|name| {
         let (caches, key) = (known.caches, live.key);
-        rebuild.backup_running = !follower_pods(caches, key.namespace, &name).is_empty();
+        state.is_running = !follower_pods(caches, key.namespace, &name).is_empty();
         if without_restore(in_force.spec.release()).is_some() {
             return Err(format!("volumes can be written only for Rivven {NEWEST}"));
         }
         let found = caches.backups.get(key.namespace, &name);
         match found.as_ref().map(|found| &found.0) {
             None => {
-                rebuild.awaits_backup = true;
+                state.is_awaited = true;
                 Err(format!("RivvenBackup {name} does not exist"))
             }
             Some(Err(_)) => Err(format!("RivvenBackup {name} is malformed")),
@@ -88,19 +130,19 @@ pub(crate) fn observe(
                 Err(format!("RivvenBackup {name} saves another cluster"))
             }
             Some(Ok(backup)) => {
-                rebuild.shortfalls = shortfalls(backup, now);
-                rebuild.shortfalls.extend(fault(live, backup, now));
+                state.shortfalls = shortfalls(backup, now);
+                state.shortfalls.extend(fault(live, backup, now));
                 // After a loss only the archive counts: its RivvenBackup may have been created again since.
                 if !live.rebuild.lacks_volume() && LastBackup::of(backup, now).is_none() {
-                    rebuild.awaits_backup = true;
+                    state.is_awaited = true;
                     return Err(format!("RivvenBackup {name} has not succeeded yet"));
                 }
                 source(known, live, backup, now)
             }
         }
     });
-    rebuild.backup_problem = source.as_ref().err().cloned();
-    (rebuild, source.ok())
+    state.problem = source.as_ref().err().cloned();
+    (state, source.ok())
 }
 
 /// Returns the backup that a recovery names, or else that of `storage.rebuild`, or else the only one.
@@ -127,22 +169,6 @@ fn choose_backup(
         [only] => Ok(only.name_any()),
         _ => Err("the cluster has several backups, and none is chosen".to_owned()),
     }
-}
-
-/// Adds the size of the volume, which the spec lacks if the volume was expanded by hand or adopted.
-pub(crate) fn with_size(
-    mut rebuild: Rebuild,
-    live: &LiveCluster<'_>,
-    brokers: &[Broker],
-) -> Rebuild {
-    if rebuild.mode.is_some() {
-        let claim = brokers.first().and_then(|it| it.claim.as_ref());
-        // A static volume can be far larger than its claim has asked for, and no other volume may be as large.
-        let size = claim.and_then(|it| Some(it.capacity?.min(it.requested)));
-        rebuild.recorded_bytes = recorded(live.cluster).volume_bytes;
-        rebuild.unrecorded_bytes = size.filter(|_| size != rebuild.recorded_bytes);
-    }
-    rebuild
 }
 
 /// Describes an unhealthy backup. That holds no rebuild, because every backup is unhealthy once its broker is lost.

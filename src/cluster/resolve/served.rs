@@ -19,7 +19,7 @@ use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::render::{self, Material};
 use crate::k8s::pod;
 use crate::names;
-use crate::shared::accepted_spec::ACCEPTED;
+use crate::shared::accepted_spec;
 use crate::shared::brokers::broker_pod;
 use crate::shared::certificate::{ProxyCertificate, proxy_tls};
 
@@ -213,9 +213,7 @@ fn published(live: &LiveCluster<'_>, settings: &TlsSpec) -> Option<Material> {
     let map = live.own_map().filter(|_| settings.enabled)?;
     let source = match map.annotations().load(SETTINGS) {
         Some(served) => served,
-        None => map
-            .annotations()
-            .load(ACCEPTED)?
+        None => accepted_spec::of_cluster(map.annotations())?
             .tls
             .resolved(live.key.name),
     };

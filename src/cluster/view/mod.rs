@@ -1,13 +1,4 @@
-//! Puts together what is known of a cluster, in this order:
-//!
-//! | Stage | Result | Waits for |
-//! |---|---|---|
-//! | `observe` | its objects and their history, what its specs refer to, and what the brokers report | the API server, the brokers |
-//! | `rivven_fsm::change` | the revision in force | |
-//! | `checks` | the answers that this choice asks for | the API server, a Job |
-//! | `resolve`, `render` | the desired objects | |
-//! | `observe` | how the live objects differ, and the state of the brokers and their volumes | the API server, the kubelets |
-//! | this folder | each group of the observation, from its file | the API server, the brokers |
+//! Puts together what is known of a cluster. After the `stages`, each group of the observation comes from its file.
 
 mod objects;
 mod recovery;
@@ -16,6 +7,7 @@ mod rollout;
 mod security;
 mod sidecars;
 mod spec;
+mod stages;
 mod storage;
 
 use std::collections::BTreeMap;
@@ -27,25 +19,17 @@ use rivven_fsm::facts;
 use rivven_fsm::reconcile::Meta;
 use serde_json::Value;
 
+use self::stages::{Brokers, Chosen, Found, Objects};
+use super::claim_metadata;
 use super::losses::Loss;
 use super::observe::basis::Basis;
-use super::observe::brokers::{list_members, query_brokers};
-use super::observe::monitor::compare_monitor;
-use super::observe::objects::compare_objects;
-use super::observe::own_ca::{self, CaView, LiveCa};
+use super::observe::brokers::list_members;
+use super::observe::own_ca::CaView;
 use super::observe::protection::Protection;
-use super::observe::references::read_references;
-use super::observe::restore::observe_restore_job;
-use super::observe::{cluster as live_cluster, disk, node, proxy, rebuild, topics, volumes};
-use super::resolve::served::Served;
-use super::resolve::workload::BrokerPods;
-use super::resolve::{self, latest, request};
-use super::revision::Revision;
-use super::{checks, claim_metadata, render};
+use super::observe::{cluster as live_cluster, rebuild, topics};
 use crate::api::RivvenCluster;
 use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::error::ObserveError;
-use crate::k8s::explain::explain_brokers;
 use crate::names;
 use crate::observer::Observer;
 
@@ -82,96 +66,47 @@ pub(crate) struct ClusterView {
     pub own_ca: Option<Box<CaView>>,
 }
 
-#[allow(
-    clippy::too_many_lines,
-    reason = "the order of the stages is best read in one piece"
-)]
 pub(crate) async fn observe(
     observer: &Observer,
     cluster: &RivvenCluster,
     meta: Meta,
 ) -> Result<ClusterView, ObserveError> {
     let live = live_cluster::read(observer, cluster).await?;
-    let key = live.key;
-    let proxy_certificate = Box::pin(proxy::poll(observer, key, meta.now)).await;
-    let own_ca = Box::pin(own_ca::read(&observer.reader, &live)).await;
-    let references = read_references(&observer.reader, key, live.specs(), live.own_set()).await;
-    let reports = query_brokers(observer, &live).await;
+    let found = stages::read(observer, &live, meta.now).await;
+    let (chosen, check_job) = stages::choose(observer, &live, &found, meta.now).await;
+    let objects = stages::compare(observer, &found, &chosen, check_job, meta.now).await?;
+    let brokers = stages::brokers(observer, &found, &chosen, &objects, meta.now).await?;
+    Ok(Box::pin(assemble(observer, meta, &found, &chosen, objects, brokers)).await)
+}
 
-    let (known, now) = (observer.known(), meta.now);
-    let mut request = request::request(known, &live);
-    let facts = request::facts(known, &live, &reports.brokers, now);
-    let mut pods = BrokerPods::new(known, &live, &reports, &references, own_ca.as_ref(), now);
-    latest::resolve(&pods, &mut request.revision);
-    let (choice, check_job) =
-        Box::pin(checks::answer(observer, &pods, &request.revision, &facts)).await;
-    if choice.holds_restart || latest::is_being_checked(&request.revision, &live, &choice) {
-        pods.hold_restart();
-    }
-    let revision = choice.in_force.as_ref().unwrap_or(&live.requested);
-    let spec = &*revision.spec;
-    let storage_bytes = resolve::objects::storage_bytes(&live, spec, &reports.brokers);
-    let own_ca = own_ca.map(|it| compare_ca(&it, &pods, revision));
-    let served = Served::of(&pods, spec, proxy_certificate.as_ref());
-    let desired = resolve::objects::render(&pods, &choice, &served, storage_bytes);
-
-    let (monitor, is_surplus) = compare_monitor(observer, key, &desired.objects).await;
-    let mut desired = desired.with_surplus_monitor(is_surplus);
-    let mut compared = compare_objects(
-        observer,
-        &live,
-        &references,
-        &reports,
-        spec,
-        &desired.objects,
-    )
-    .await;
-    let (mut rebuild, backup) = rebuild::observe(known, &live, revision, now);
-    let input = pods.input(revision);
-    let set = desired.objects.get(&Object::StatefulSet);
-    rebuild.refused_replacement = Box::pin(checks::replacement::refused_replacement(
-        &observer.reader,
-        &live,
-        &rebuild,
-        set,
-    ))
-    .await;
-    let (restoring, restore_job) =
-        observe_restore_job(observer, &live, backup.as_ref(), &input, set, storage_bytes).await?;
-    compared.add(Object::ServiceMonitor, monitor, &mut desired.objects);
-    compared.add(Object::ImageCheckJob, check_job, &mut desired.objects);
-    compared.add(Object::RestoreJob, restore_job, &mut desired.objects);
-
-    let in_force = choice.in_force.as_ref().map(|it| &*it.spec);
-    let mut brokers = volumes::with_volumes(
-        observer,
-        &live,
-        in_force,
-        rebuild.is_for_single_broker(),
-        storage_bytes,
-        reports.brokers.clone(),
-        now,
-    )
-    .await?;
-    let set = live.stateful_set.as_ref();
-    explain_brokers(
-        &observer.caches,
-        &observer.reader,
-        &observer.memory,
-        key,
-        set,
-        &mut brokers,
-    )
-    .await;
-    proxy::add_fault(&observer.caches, key, &mut brokers, now);
-    let disk = disk::observe(observer, &live, &reports.credentials, &mut brokers);
-    let (brokers, resizes) = rollout::resizes(known, &live, &desired, brokers);
+async fn assemble(
+    observer: &Observer,
+    meta: Meta,
+    Found { reports, .. }: &Found<'_>,
+    chosen: &Chosen<'_>,
+    objects: Objects,
+    Brokers {
+        all: brokers,
+        disk,
+        resizes,
+    }: Brokers,
+) -> ClusterView {
+    let Objects {
+        mut desired,
+        mut compared,
+        restoring,
+        own_ca,
+        ..
+    } = objects;
+    let Chosen { pods, choice, .. } = chosen;
+    let (live, key, revision) = (pods.live, pods.live.key, chosen.revision());
+    let (spec, now) = (&*revision.spec, meta.now);
     let members = list_members(&observer.settings, key, &reports.credentials, &brokers);
 
-    let values = spec::observe(&pods, &choice, &brokers, storage_bytes);
+    let values = spec::observe(pods, choice, &brokers, chosen.storage_bytes);
     let basis = Basis {
         observer,
-        live: &live,
+        live,
         now,
         spec: &values,
         brokers: &brokers,
@@ -182,8 +117,14 @@ pub(crate) async fn observe(
     let protection = Protection::of(&basis, live_set);
     let claim_patches = claim_metadata::patches(&observer.caches, key, &brokers);
     let unlabelled = claim_patches.keys().cloned().collect();
-    let rollout = rollout::observe(&basis, &choice, &desired, live_set, resizes);
-    let rebuild = node::with_node(&basis, rebuild::with_size(rebuild, &live, &brokers)).await;
+    let rollout = rollout::observe(&basis, choice, &desired, live_set, resizes);
+    let rebuild = rebuild::observe(
+        &basis,
+        revision,
+        objects.backup,
+        objects.refused_replacement,
+    )
+    .await;
     let storage = storage::observe(&basis, spec, &protection, disk, unlabelled).await;
     let recovery = Box::pin(recovery::observe(
         &basis,
@@ -193,7 +134,7 @@ pub(crate) async fn observe(
     ))
     .await;
     let ca = own_ca.as_ref().map(|it| it.facts.clone());
-    let security = security::observe(observer, &pods, spec, served, &desired.access, ca);
+    let security = security::observe(observer, pods, spec, objects.served, &desired.access, ca);
 
     let is_serving = basis.first_broker().is_some_and(facts::Broker::serves);
     let address = members.first().map(|(_, it)| it).filter(|_| is_serving);
@@ -213,10 +154,10 @@ pub(crate) async fn observe(
     }
     let observation = fsm::Observation {
         meta,
-        deletion: spec::deletion(&pods, &choice),
+        deletion: spec::deletion(pods, choice),
         finalizer: live.has_finalizer(),
-        admission: spec::admission(&basis, &choice, request.kept_size),
-        objects: objects::observe(&basis, &choice, &desired, compared.presences),
+        admission: spec::admission(&basis, choice, chosen.kept_size.clone()),
+        objects: objects::observe(&basis, choice, &desired, compared.presences),
         membership: live.membership(&reports.partitions),
         sidecars: sidecars::observe(&basis, &protection, health.as_ref(), load, topics.compacted),
         retention: retention::observe(&basis, topics.partitions),
@@ -227,7 +168,7 @@ pub(crate) async fn observe(
         security,
         recovery,
     };
-    Ok(ClusterView {
+    ClusterView {
         observation,
         desired: desired.objects,
         live: compared.live,
@@ -235,29 +176,13 @@ pub(crate) async fn observe(
         address: names::client_address(key.name, key.namespace, &observer.settings.domain),
         volume: restoring.volume,
         lost: restoring.lost,
-        rebuilds_from_other_cluster: backup.is_some_and(|it| it.is_of_other_cluster),
+        rebuilds_from_other_cluster: objects.rebuilds_from_other_cluster,
         token: compared.token,
         login: compared.login,
         has_new_defaults: live.has_new_defaults,
-        template: choice.rollout_id,
+        template: choice.rollout_id.clone(),
         claim_patches,
         losses: Loss::of(health.as_ref()),
         own_ca,
-    })
-}
-
-/// Only the first certificate is issued before its spec is in force.
-fn compare_ca(own_ca: &LiveCa, pods: &BrokerPods<'_>, in_force: &Revision) -> Box<CaView> {
-    let requested = &pods.live.requested;
-    let mut spec = in_force.spec.clone();
-    if !spec.tls.uses_own_ca() {
-        spec.tls = Some(requested.spec.tls.clone())
-            .filter(|it| it.uses_own_ca() && !own_ca.has_certificate())
-            .unwrap_or_default();
     }
-    let input = render::Input {
-        spec: &spec,
-        ..pods.input(in_force)
-    };
-    Box::new(own_ca.compare(pods.known.memory, pods.live, &input))
 }

@@ -22,7 +22,7 @@ use crate::k8s::{pod, secret};
 use crate::memory::{Access, AccessSecret};
 use crate::names;
 use crate::observer::Observer;
-use crate::shared::accepted_spec::ACCEPTED;
+use crate::shared::accepted_spec;
 
 /// The operator's own login. No user or certificate may have a colon in its name.
 pub(crate) const OPERATOR: &str = "rivven:operator";
@@ -64,7 +64,7 @@ pub(crate) fn connection(caches: &Caches, cluster: ObjectKey<'_>) -> Connection 
         .config_maps
         .get(cluster.namespace, &names::config_map(cluster.name));
     let own = map.filter(|it| is_controlled(&it.metadata, cluster.uid));
-    match own.and_then(|it| it.annotations().load(ACCEPTED)) {
+    match own.and_then(|it| accepted_spec::of_cluster(it.annotations())) {
         None => Connection::Unknown,
         Some(spec) if spec.users().is_some() => Connection::WithLogin,
         Some(_) => Connection::WithoutLogin,

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
+use rivven_contract::foreign::is_over_quota;
 use rivven_fsm::recovery::{Object, Record, Step};
 use rivven_operator::annotations::{
     Annotations, LOSSES_SEEN, REBUILD, RECOVERY, RESTORED, TAKE_OVER_ARCHIVE,
@@ -49,9 +50,7 @@ impl<'a> Writer<'a> {
         // The claim that is deleted first still counts against the quota.
         let has_old_claim = self.is_dry_run && self.view.claim.is_some();
         match self.write(step).await {
-            Err(kube::Error::Api(status))
-                if has_old_claim && status.message.contains("exceeded quota") =>
-            {
+            Err(kube::Error::Api(status)) if has_old_claim && is_over_quota(&status.message) => {
                 Ok(false)
             }
             written => unless_outdated(written),

@@ -205,7 +205,7 @@ pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Commits> {
     let offsets = match broker.request(None, request).await {
         Ok(Response::GroupDescription { offsets, .. }) => offsets,
         Ok(_) => bail!(UNEXPECTED),
-        Err(error) if matches!(error.downcast_ref(), Some(Refused(why)) if why.starts_with("Consumer group")) =>
+        Err(error) if matches!(error.downcast_ref(), Some(Refused(why)) if Refused::is_unknown_group(why)) =>
         {
             return Ok(Commits::new());
         }

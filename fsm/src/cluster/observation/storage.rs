@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use rivven_contract::disk::{Contents, Limited};
+use rivven_contract::foreign::NO_SPACE;
 
 use crate::facts::{Claim, Figures};
 
@@ -100,11 +101,9 @@ impl GuardedDisk {
     /// Describes why the proxy refuses records, if it does.
     pub(crate) fn refusal(&self) -> Option<String> {
         match &self.io_error {
-            Some(error) if error.contains("No space left on device") && !self.is_full => {
-                Some(format!(
-                    "broker 0 refused a write: {error}; the volume has free bytes, so it may have run out of inodes"
-                ))
-            }
+            Some(error) if error.contains(NO_SPACE) && !self.is_full => Some(format!(
+                "broker 0 refused a write: {error}; the volume has free bytes, so it may have run out of inodes"
+            )),
             Some(error) => Some(format!("broker 0 refused a write: {error}")),
             None => self
                 .is_full

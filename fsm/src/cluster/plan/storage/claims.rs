@@ -1,5 +1,7 @@
 //! What a single volume claim needs to reach the desired size.
 
+use rivven_contract::foreign::is_over_quota;
+
 use super::policy::{Growth, Policy};
 use crate::cluster::observation::Observation;
 use crate::facts::{Broker, Claim, Resize};
@@ -75,7 +77,7 @@ fn is_scaled_away(claim: &Claim, observed: &Observation) -> bool {
 pub(crate) fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
     let refused = claim.refused.as_ref().map(|it| &it.message);
     let words = refused.or(policy.overdue.get(&claim.name))?;
-    let by_quota = words.contains("exceeded quota");
+    let by_quota = is_over_quota(words);
     let reason = if by_quota {
         Reason::QuotaExceeded
     } else {

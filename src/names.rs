@@ -21,36 +21,14 @@ pub const OPERATOR: (&str, &str) = ("rivven.io/operator", "true");
 pub const ACCEPTED_SPEC: &str = annotations::ACCEPTED_SPEC.key;
 /// Annotation of a cluster: changing its value triggers a rolling restart.
 pub const RESTARTED_AT: &str = annotations::RESTARTED_AT.key;
-/// Annotation of a pod: requests an orderly restart of its broker.
-pub const RESTART: &str = annotations::RESTART.key;
-/// Annotation of a cluster, with the value of [`RESTARTED_AT`], or of a pod that has [`RESTART`]:
-/// this restart ignores maintenance windows.
-pub const RESTART_NOW: &str = annotations::RESTART_NOW.key;
 /// Finalizer of every kind.
 pub const FINALIZER: &str = "rivven.io/finalizer";
 /// Annotation of a cluster: its own uid, set once its brokers have formed a cluster.
 pub const FORMED: &str = annotations::FORMED.key;
-/// Annotation of a claim: the backup that it was created for, until the restore completes.
-pub const RESTORING: &str = annotations::RESTORING.key;
-/// Annotation of a cluster: allows it to adopt the volumes of a deleted cluster.
-pub const ADOPT_VOLUMES: &str = annotations::ADOPT_VOLUMES.key;
 /// Annotation of a topic: the uid of the cluster on which this object created or adopted its topic.
 pub const TOPIC_MARK: &str = annotations::TOPIC_MARK.key;
-/// Annotation of a topic: its creation time in Unix milliseconds, by the broker's clock. Older
-/// records belong to a previous topic.
-pub const TOPIC_MADE_AT: &str = annotations::TOPIC_MADE_AT.key;
 /// Annotation of a topic: allows it to adopt a topic that it did not create.
 pub const ADOPT_TOPIC: &str = annotations::ADOPT_TOPIC.key;
-/// Annotation of an object: its annotations from the spec, so that removed ones can be pruned.
-pub const ANNOTATIONS: &str = annotations::ANNOTATIONS.key;
-/// Annotation of an object: its labels from the spec, so that removed ones can be pruned.
-pub const LABELS: &str = annotations::LABELS.key;
-/// Annotation of a broker's pod: the hash of the RBAC rules that it was started with.
-pub const RULES: &str = annotations::RULES.key;
-/// Annotation of a broker's pod: the LSN up to which its write-ahead log is in the segments.
-pub const REPLAYED: &str = annotations::REPLAYED.key;
-/// Annotation of a broker's pod: the hash of the users file that it was started with.
-pub const USERS: &str = annotations::USERS.key;
 /// Key of a Secret with users: the file that brokers read.
 pub const USERS_KEY: &str = "users.yaml";
 /// Key of the operator's username in the users Secret and in `rivven-{name}-auth`, named as in
@@ -64,8 +42,6 @@ pub(crate) const ACLS_KEY: &str = "acls.yaml";
 pub(crate) const EXPECTS_RECORDS_KEY: &str = "expects-records";
 /// Key of the admin token in Secret `rivven-{name}-auth`.
 pub const TOKEN_KEY: &str = "token";
-/// Annotation of a broker's pod: the hash of the certificate that it was started with.
-pub const CERTIFICATE_HASH: &str = annotations::CERTIFICATE_HASH.key;
 /// Key in the ConfigMap: the brokers' certificate, without the private key.
 pub const CERTIFICATE_KEY: &str = "tls.crt";
 /// Key in the ConfigMap: the CA certificates that brokers trust.
@@ -119,24 +95,14 @@ pub(crate) const ACCESS_KEY: &str = "access.json";
 pub const CONNECT: &str = "rivven.io/connect";
 /// Label: the number of a worker.
 pub const WORKER: &str = "rivven.io/worker";
-/// Annotation of a worker's pod: which connectors it runs.
-pub const CONNECTORS: &str = annotations::CONNECTORS.key;
-/// Annotation of a worker's pod: salted hash of the secrets that it takes from the environment.
-pub const SECRETS: &str = annotations::SECRETS.key;
-/// Annotation of a connect's ConfigMap, the ledger: which worker may run which connectors, as JSON.
-pub const PLACEMENT: &str = annotations::PLACEMENT.key;
 /// Annotation of a cluster's ConfigMap: third-party changes to the StatefulSet, kept as JSON while
 /// it is recreated.
 pub const REPLACED: &str = annotations::REPLACED.key;
-/// Annotation of a worker's Job: the hash of its source's spec.
-pub const SOURCE: &str = annotations::SOURCE.key;
 /// Key in a worker's Secret: the salt for the hash of the variables. Not a variable itself.
 pub(crate) const SALT_KEY: &str = "salt";
 
 /// Label: the backup an object belongs to.
 pub const BACKUP: &str = "rivven.io/backup";
-/// Annotation of a backup: the result of the last successful run, as JSON.
-pub const LAST_BACKUP: &str = annotations::LAST_BACKUP.key;
 /// Label of a follower's pod: the hash of the name of its archive's claim.
 pub(crate) const ARCHIVE_CLAIM: &str = "rivven.io/archive-claim";
 /// The end of the value of the annotation `rivven.io/restored` if the backup had no records.

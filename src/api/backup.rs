@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::common::{BlockedBy, ClusterRef, Confirmation, Phase, defaults, is_false};
+use super::common::{ClusterRef, Confirmation, Phase, defaults, is_false};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::{Scheduling, SecurityContextSpec};
+use super::status_fields::status;
 
 /// Backups of the records of a RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -318,70 +319,40 @@ pub struct Loss {
     pub noticed_at: Option<String>,
 }
 
-/// The observed state of backups.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RivvenBackupStatus {
-    /// The lifecycle phase of the backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<Phase>,
-    /// Machine-readable reason for the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Human-readable explanation of the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// Progress of the running backup, such as `42%`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub progress: Option<String>,
-    /// When the last successful backup finished.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_success: Option<Time>,
-    /// The archive has the records from before this time, except for `gaps`. A continuous backup updates this field at
-    /// most once a minute, and only after new records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recoverable_until: Option<Time>,
-    /// Since when the continuous backup has been saving without an interruption. Absent while the continuous backup is
-    /// failing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saving_since: Option<Time>,
-    /// The cluster that owns the archive. Set only while this cluster's broker may not back up to the archive.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub archive_owner: Option<ArchiveOwner>,
-    /// The losses of saved records that nobody has confirmed, the oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub losses: Vec<Loss>,
-    /// When `kubectl rivven rehearse` last restored this backup successfully.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_rehearsal: Option<Time>,
-    /// When the next backup starts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next: Option<Time>,
-    /// Records in the last backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub records: Option<u64>,
-    /// Size of the last backup's files, in bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<u64>,
-    /// Number of records that the last backup lacks because the broker lost them. Until you confirm the loss, the
-    /// number also includes records that the broker deleted before they were saved, and records in archive files that
-    /// cannot be repaired.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gaps: Option<u64>,
-    /// Current conditions: see docs/reference/conditions.md.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
-    pub conditions: Vec<Condition>,
-    /// What the operator waits for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub confirmations: Option<Vec<Confirmation>>,
-    /// A copy of the annotations that the operator needs, in case the object is replaced.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub remembered: BTreeMap<String, String>,
+status! {
+    /// The observed state of backups.
+    pub struct RivvenBackupStatus {
+        /// The lifecycle phase of the backup.
+        pub phase: Option<Phase>,
+        /// Progress of the running backup, such as `42%`.
+        pub progress: Option<String>,
+        /// When the last successful backup finished.
+        pub last_success: Option<Time>,
+        /// The archive has the records from before this time, except for `gaps`. A continuous backup updates this field at
+        /// most once a minute, and only after new records.
+        pub recoverable_until: Option<Time>,
+        /// Since when the continuous backup has been saving without an interruption. Absent while the continuous backup is
+        /// failing.
+        pub saving_since: Option<Time>,
+        /// The cluster that owns the archive. Set only while this cluster's broker may not back up to the archive.
+        pub archive_owner: Option<ArchiveOwner>,
+        /// The losses of saved records that nobody has confirmed, the oldest first.
+        pub losses: Vec<Loss>,
+        /// When `kubectl rivven rehearse` last restored this backup successfully.
+        pub last_rehearsal: Option<Time>,
+        /// When the next backup starts.
+        pub next: Option<Time>,
+        /// Records in the last backup.
+        pub records: Option<u64>,
+        /// Size of the last backup's files, in bytes.
+        pub bytes: Option<u64>,
+        /// Number of records that the last backup lacks because the broker lost them. Until you confirm the loss, the
+        /// number also includes records that the broker deleted before they were saved, and records in archive files that
+        /// cannot be repaired.
+        pub gaps: Option<u64>,
+        /// Losses and risks that wait for `kubectl rivven confirm`.
+        pub confirmations: Option<Vec<Confirmation>>,
+        /// A copy of the annotations that the operator needs, in case the object is replaced.
+        pub remembered: BTreeMap<String, String>,
+    }
 }

@@ -4,21 +4,20 @@ use k8s_openapi::api::core::v1::{
     Affinity, EnvVar, LocalObjectReference, ResourceRequirements, Toleration,
     TopologySpreadConstraint,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use super::common::{
-    BlockedBy, ClusterRef, Confirmation, Phase, PullPolicy, default_is_empty_object, defaults,
-    is_false,
+    ClusterRef, Confirmation, Phase, PullPolicy, default_is_empty_object, defaults, is_false,
 };
 use super::connectors::{SinkConnector, SourceConnector};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::SecurityContextSpec;
 use super::security::TlsSpec;
+use super::status_fields::status;
 
 /// Connectors between a RivvenCluster and other systems, and the workers that run them.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -333,57 +332,31 @@ default_is_empty_object!(
     WorkerMetrics
 );
 
-/// The observed state of a RivvenConnect.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RivvenConnectStatus {
-    /// The lifecycle phase of the RivvenConnect.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<Phase>,
-    /// Machine-readable reason for the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Human-readable explanation of the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// Workers whose pods exist.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replicas: Option<u32>,
-    /// Ready and desired workers, such as `2/3`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready: Option<String>,
-    /// Running and enabled connectors, such as `4/5`. Completed connectors are not counted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub running: Option<String>,
-    /// Records per second that the sinks deliver or, if there are no sinks, that the sources publish.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub records_per_second: Option<u64>,
-    /// Records that the sinks have yet to read, as far as that is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lag: Option<u64>,
-    /// Label selector of the workers' pods, for autoscalers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub selector: Option<String>,
-    /// Current conditions: see docs/reference/conditions.md.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
-    pub conditions: Vec<Condition>,
-    /// Each connector.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into(), "type".into()]))]
-    pub connectors: Vec<ConnectorStatus>,
-    /// What the operator waits for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub confirmations: Option<Vec<Confirmation>>,
-    /// A copy of the annotations that the operator needs, in case the object is replaced.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub remembered: BTreeMap<String, String>,
+status! {
+    /// The observed state of a RivvenConnect.
+    pub struct RivvenConnectStatus {
+        /// The lifecycle phase of the RivvenConnect.
+        pub phase: Option<Phase>,
+        /// Workers whose pods exist.
+        pub replicas: Option<u32>,
+        /// Ready and desired workers, such as `2/3`.
+        pub ready: Option<String>,
+        /// Running and enabled connectors, such as `4/5`. Completed connectors are not counted.
+        pub running: Option<String>,
+        /// Records per second that the sinks deliver or, if there are no sinks, that the sources publish.
+        pub records_per_second: Option<u64>,
+        /// Records that the sinks have yet to read, as far as that is known.
+        pub lag: Option<u64>,
+        /// Label selector of the workers' pods, for autoscalers.
+        pub selector: Option<String>,
+        /// Each connector.
+        #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into(), "type".into()]))]
+        pub connectors: Vec<ConnectorStatus>,
+        /// Losses and risks that wait for `kubectl rivven confirm`.
+        pub confirmations: Option<Vec<Confirmation>>,
+        /// A copy of the annotations that the operator needs, in case the object is replaced.
+        pub remembered: BTreeMap<String, String>,
+    }
 }
 
 /// The observed state of a connector.

@@ -20,6 +20,7 @@ mod requested;
 pub mod restore;
 pub mod security;
 pub mod status;
+mod status_fields;
 pub mod topic;
 pub mod user;
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use super::backup::{Destination, LocalClusterRef, TopicChoice};
-use super::common::{BlockedBy, Confirmation, Phase, is_false};
+use super::common::{Confirmation, Phase, is_false};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::{Scheduling, SecurityContextSpec};
+use super::status_fields::status;
 
 /// A one-time restore of saved records into a running RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -84,48 +85,24 @@ pub struct RivvenRestoreSpec {
     pub scheduling: Scheduling,
 }
 
-/// The observed state of a restore.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RivvenRestoreStatus {
-    /// The lifecycle phase of the restore.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<Phase>,
-    /// Machine-readable reason for the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Human-readable explanation of the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// Progress of the running restore, such as `42%`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub progress: Option<String>,
-    /// When the restore or dry run finished.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub finished: Option<Time>,
-    /// Records that were written. In a dry run, records that would be written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub written: Option<u64>,
-    /// Records that an earlier attempt had already written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub there: Option<u64>,
-    /// Records that were written without their headers, because the broker's protocol cannot carry headers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub headers_lost: Option<u64>,
-    /// Current conditions: see docs/reference/conditions.md.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
-    pub conditions: Vec<Condition>,
-    /// What the operator waits for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub confirmations: Vec<Confirmation>,
-    /// A copy of the annotations that the operator needs, in case the object is replaced.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub remembered: BTreeMap<String, String>,
+status! {
+    /// The observed state of a restore.
+    pub struct RivvenRestoreStatus {
+        /// The lifecycle phase of the restore.
+        pub phase: Option<Phase>,
+        /// Progress of the running restore, such as `42%`.
+        pub progress: Option<String>,
+        /// When the restore or dry run finished.
+        pub finished: Option<Time>,
+        /// Records that were written. In a dry run, records that would be written.
+        pub written: Option<u64>,
+        /// Records that an earlier attempt had already written.
+        pub there: Option<u64>,
+        /// Records that were written without their headers, because the broker's protocol cannot carry headers.
+        pub headers_lost: Option<u64>,
+        /// Losses and risks that wait for `kubectl rivven confirm`.
+        pub confirmations: Vec<Confirmation>,
+        /// A copy of the annotations that the operator needs, in case the object is replaced.
+        pub remembered: BTreeMap<String, String>,
+    }
 }

@@ -2,77 +2,47 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, Confirmation, Phase};
+use super::status_fields::status;
 
-/// The observed state of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RivvenClusterStatus {
-    /// The lifecycle phase of the cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<Phase>,
-    /// Machine-readable reason for the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Human-readable explanation of the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// The host and port at which clients inside Kubernetes reach the brokers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub address: Option<String>,
-    /// The generation of the spec, while that spec is refused. If a status reports a refusal without this
-    /// field, no part of the spec applies until the next edit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refused_generation: Option<i64>,
-    /// Brokers whose pods exist.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replicas: Option<u32>,
-    /// Brokers that are ready and report that they are healthy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready_replicas: Option<u32>,
-    /// Number of brokers that are members of the cluster, if all members accept clients. Otherwise 0. Sidecars, and
-    /// brokers that have yet to join, do not affect this number.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub serving_members: Option<u32>,
-    /// Ready and desired brokers, such as `2/3`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready: Option<String>,
-    /// Label selector of the brokers' pods, for autoscalers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub selector: Option<String>,
-    /// Version that the brokers report. Lists several versions while the brokers differ.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    /// Capacity of a broker's volume. If the volumes differ, the smallest capacity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub storage: Option<String>,
-    /// Current conditions: see docs/reference/conditions.md.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
-    pub conditions: Vec<Condition>,
-    /// Each broker.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["ordinal".into()]))]
-    pub brokers: Vec<BrokerStatus>,
-    /// What the operator waits for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub confirmations: Option<Vec<Confirmation>>,
-    /// The next steps, in order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub plan: Vec<PlannedStep>,
-    /// A copy of the annotations that the operator needs, in case the object is replaced.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub remembered: BTreeMap<String, String>,
+status! {
+    /// The observed state of a cluster.
+    pub struct RivvenClusterStatus {
+        /// The lifecycle phase of the cluster.
+        pub phase: Option<Phase>,
+        /// The host and port at which clients inside Kubernetes reach the brokers.
+        pub address: Option<String>,
+        /// The generation of the spec, while that spec is refused. If a status reports a refusal without this
+        /// field, no part of the spec applies until the next edit.
+        pub refused_generation: Option<i64>,
+        /// Brokers whose pods exist.
+        pub replicas: Option<u32>,
+        /// Brokers that are ready and report that they are healthy.
+        pub ready_replicas: Option<u32>,
+        /// Number of brokers that are members of the cluster, if all members accept clients. Otherwise 0. Sidecars, and
+        /// brokers that have yet to join, do not affect this number.
+        pub serving_members: Option<u32>,
+        /// Ready and desired brokers, such as `2/3`.
+        pub ready: Option<String>,
+        /// Label selector of the brokers' pods, for autoscalers.
+        pub selector: Option<String>,
+        /// Version that the brokers report. Lists several versions while the brokers differ.
+        pub version: Option<String>,
+        /// Capacity of a broker's volume. If the volumes differ, the smallest capacity.
+        pub storage: Option<String>,
+        /// Each broker.
+        #[x_kube(merge_strategy = ListMerge::Map(vec!["ordinal".into()]))]
+        pub brokers: Vec<BrokerStatus>,
+        /// Losses and risks that wait for `kubectl rivven confirm`.
+        pub confirmations: Option<Vec<Confirmation>>,
+        /// The next steps, in order.
+        pub plan: Vec<PlannedStep>,
+        /// A copy of the annotations that the operator needs, in case the object is replaced.
+        pub remembered: BTreeMap<String, String>,
+    }
 }
 
 impl RivvenClusterStatus {

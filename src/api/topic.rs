@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::common::{BlockedBy, ClusterRef, Phase, default_is_empty_object, defaults, is_false};
+use super::common::{ClusterRef, Phase, default_is_empty_object, defaults, is_false};
+use super::status_fields::status;
 
 /// A topic of a RivvenCluster.
 #[allow(
@@ -216,48 +216,24 @@ pub enum AclOperation {
     All,
 }
 
-/// The observed state of a topic.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RivvenTopicStatus {
-    /// The lifecycle phase of the topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<Phase>,
-    /// Machine-readable reason for the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Human-readable explanation of the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// The topic's name at the broker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub topic_name: Option<String>,
-    /// UID of the cluster that this status was read from.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_uid: Option<String>,
-    /// Number of partitions, as read from the broker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partitions: Option<u32>,
-    /// Replicas of each partition, as read from the broker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication_factor: Option<u32>,
-    /// Configuration, as read from the broker.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub config: BTreeMap<String, String>,
-    /// Labels of the topic's metrics.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub topic_labels: BTreeMap<String, String>,
-    /// Current conditions: see docs/reference/conditions.md.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
-    pub conditions: Vec<Condition>,
-    /// What the operator waits for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub blocked_by: Vec<BlockedBy>,
-    /// A copy of the annotations that the operator needs, in case the object is replaced.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub remembered: BTreeMap<String, String>,
+status! {
+    /// The observed state of a topic.
+    pub struct RivvenTopicStatus {
+        /// The lifecycle phase of the topic.
+        pub phase: Option<Phase>,
+        /// The topic's name at the broker.
+        pub topic_name: Option<String>,
+        /// UID of the cluster that this status was read from.
+        pub cluster_uid: Option<String>,
+        /// Number of partitions, as read from the broker.
+        pub partitions: Option<u32>,
+        /// Replicas of each partition, as read from the broker.
+        pub replication_factor: Option<u32>,
+        /// Configuration, as read from the broker.
+        pub config: BTreeMap<String, String>,
+        /// Labels of the topic's metrics.
+        pub topic_labels: BTreeMap<String, String>,
+        /// A copy of the annotations that the operator needs, in case the object is replaced.
+        pub remembered: BTreeMap<String, String>,
+    }
 }

@@ -1,12 +1,12 @@
 //! `RivvenUser`.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use super::common::{BlockedBy, ClusterRef, Phase, defaults};
+use super::common::{ClusterRef, Phase, defaults};
 use super::metadata::InheritedMetadata;
 use super::quota::{NamespaceQuota, Quota};
+use super::status_fields::status;
 
 /// A login for the clients of a RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -83,53 +83,29 @@ defaults! {
     password_key: String = "password";
 }
 
-/// The observed state of a user.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RivvenUserStatus {
-    /// The lifecycle phase of the user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<Phase>,
-    /// Machine-readable reason for the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Human-readable explanation of the phase.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// The login. Access rules name it as `user:LOGIN`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub username: Option<String>,
-    /// Name of the user's Secret, once it exists. The Secret has `username`, `password`, `address` and, with TLS,
-    /// `ca.crt`. If the broker's certificate does not cover the host in `address`, the key `server-name` has the name
-    /// that clients must verify.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret_name: Option<String>,
-    /// The rights that the broker's proxy has confirmed for the login. If the cluster enforces no rules, or the user is
-    /// an administrator, the only resource is `*`. At most 200 resources are listed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub rights: Vec<GrantedRights>,
-    /// The user's own quota, if it is in force.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quota: Option<Quota>,
-    /// The quota in force that the login shares with its namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub namespace_quota: Option<NamespaceQuota>,
-    /// The image that has the forwarder, which `kubectl rivven` starts for a user outside the cluster's namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forwarder_image: Option<String>,
-    /// Whether clients also need a certificate, which the user's Secret does not have.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub needs_client_certificate: bool,
-    /// Current conditions: see docs/reference/conditions.md.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
-    pub conditions: Vec<Condition>,
-    /// What the operator waits for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub blocked_by: Vec<BlockedBy>,
+status! {
+    /// The observed state of a user.
+    pub struct RivvenUserStatus {
+        /// The lifecycle phase of the user.
+        pub phase: Option<Phase>,
+        /// The login. Access rules name it as `user:LOGIN`.
+        pub username: Option<String>,
+        /// Name of the user's Secret, once it exists. The Secret has `username`, `password`, `address` and, with TLS,
+        /// `ca.crt`. If the broker's certificate does not cover the host in `address`, the key `server-name` has the name
+        /// that clients must verify.
+        pub secret_name: Option<String>,
+        /// The rights that the broker's proxy has confirmed for the login. If the cluster enforces no rules, or the user is
+        /// an administrator, the only resource is `*`. At most 200 resources are listed.
+        pub rights: Vec<GrantedRights>,
+        /// The user's own quota, if it is in force.
+        pub quota: Option<Quota>,
+        /// The quota in force that the login shares with its namespace.
+        pub namespace_quota: Option<NamespaceQuota>,
+        /// The image that has the forwarder, which `kubectl rivven` starts for a user outside the cluster's namespace.
+        pub forwarder_image: Option<String>,
+        /// Whether clients also need a certificate, which the user's Secret does not have.
+        pub needs_client_certificate: bool,
+    }
 }
 
 /// What a login may do with some topics or consumer groups.

@@ -66,7 +66,9 @@ pub(super) fn observe(
     let before = status
         .and_then(|it| it.recoverable_until.as_ref())
         .map(pod::time);
-    let until = follower.and_then(|it| it.recoverable_until).or(before);
+    let until = follower
+        .and_then(|it| it.report.recoverable_until)
+        .or(before);
     let archive = Archive {
         incomplete: known.incomplete,
         not_pruned: known.not_pruned,
@@ -85,7 +87,7 @@ pub(super) fn observe(
         },
         missed: known.missed.filter(|it| it.is_open(confirmed_gap(backup))),
         superseded: follower
-            .and_then(|it| it.superseded.clone())
+            .and_then(|it| it.report.superseded.clone())
             .or(known.superseded),
         taken_by,
     };
@@ -101,18 +103,20 @@ pub(super) fn observe(
 fn update(last: &mut LastBackup, follower: &Follower) -> bool {
     let known = &mut last.shortfalls;
     let mut loss_times = known.loss_times.clone();
-    if let Some(reported) = &follower.loss_times {
+    if let Some(reported) = &follower.report.loss_times {
         // The follower may not have read yet what the last run has found.
         loss_times.retain(|point, _| last.protected.contains(point));
         loss_times.extend(reported.clone());
     }
     // The time of a loss never changes, so it is news only together with the loss.
-    known.noticed_times.extend(follower.noticed_times.clone());
+    known
+        .noticed_times
+        .extend(follower.report.noticed_times.clone().unwrap_or_default());
     known
         .noticed_times
         .retain(|point, _| loss_times.contains_key(point));
-    let missed = Missed::latest(known.missed.clone(), follower.missed.clone());
-    let left_out = follower.left_out.clone().or(known.left_out.clone());
+    let missed = Missed::latest(known.missed.clone(), follower.report.missed.clone());
+    let left_out = follower.report.left_out.clone().or(known.left_out.clone());
     let left_out = left_out.filter(|names| !names.is_empty());
     let is_news =
         (&missed, &left_out, &loss_times) != (&known.missed, &known.left_out, &known.loss_times);
@@ -123,7 +127,7 @@ fn update(last: &mut LastBackup, follower: &Follower) -> bool {
 /// A follower knows better than a failed run, whose pod stays after a take-over.
 fn owner(follower: Option<&Follower>, run: Option<&Refusal>) -> Option<ArchiveOwner> {
     let owner = match follower {
-        Some(follower) => follower.owner.as_ref()?,
+        Some(follower) => follower.report.owner.as_ref()?,
         None => &run?.owner,
     };
     // The uid comes from the store, and becomes a part of a command.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, SubsecRound, TimeDelta, Utc};
 use kube::ResourceExt;
+use rivven_contract::backup::FollowerStatus;
 use rivven_fsm::backup::Follower;
 use tokio::time::Instant;
 
@@ -86,26 +87,24 @@ pub(super) async fn observe(
         )
     });
     let is_saving = status.is_some_and(|it| it.recoverable_until.is_some() && it.error.is_none());
-    let clean = |text: &Option<String>| text.as_ref().map(|it| sanitize(it, &[]));
+    let status = status.cloned().unwrap_or_default();
+    let clean = |text: Option<String>| text.map(|it| sanitize(&it, &[]));
+    let report = FollowerStatus {
+        recoverable_until,
+        held_back: clean(status.held_back),
+        error: clean(status.error).or(silence.map(str::to_owned)),
+        diverged: clean(status.diverged),
+        saving_since: status.saving_since.filter(|it| is_saving && is_past(it)),
+        missed: status.missed.map(sanitized),
+        left_out: clean(status.left_out),
+        superseded: clean(status.superseded),
+        ..status
+    };
     Follower {
         pod,
         is_saving,
         behind,
         behind_since,
-        held_back: status.and_then(|it| clean(&it.held_back)),
-        error: status.map_or(silence.map(str::to_owned), |it| clean(&it.error)),
-        diverged: status.and_then(|it| clean(&it.diverged)),
-        loss_times: status.and_then(|it| it.loss_times.clone()),
-        noticed_times: status
-            .and_then(|it| it.noticed_times.clone())
-            .unwrap_or_default(),
-        owner: status.and_then(|it| it.owner.clone()),
-        saving_since: status
-            .and_then(|it| it.saving_since)
-            .filter(|it| is_saving && is_past(it)),
-        missed: status.and_then(|it| it.missed.clone()).map(sanitized),
-        left_out: status.and_then(|it| clean(&it.left_out)),
-        superseded: status.and_then(|it| clean(&it.superseded)),
-        recoverable_until,
+        report,
     }
 }

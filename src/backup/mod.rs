@@ -58,7 +58,7 @@ impl Reconciler for RivvenBackup {
         ctx.metrics
             .backup_behind(namespace, name, follower.map(|it| it.behind));
         if let Some(mut last) = view.observation.runs.last() {
-            let continuous = follower.and_then(|it| it.recoverable_until);
+            let continuous = follower.and_then(|it| it.report.recoverable_until);
             last.until = continuous.map_or(last.until, |it| it.max(last.until));
             last.gaps = view.gaps(last.gaps);
             ctx.metrics.backup(namespace, name, &last);

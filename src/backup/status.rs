@@ -31,7 +31,9 @@ pub(super) fn build(
         progress: view.progress.map(percent),
         last_success: last.map(|last| kubernetes_time(last.at)),
         recoverable_until: until.map(kubernetes_time),
-        saving_since: follower.and_then(|it| it.saving_since).map(kubernetes_time),
+        saving_since: follower
+            .and_then(|it| it.report.saving_since)
+            .map(kubernetes_time),
         archive_owner: view.owner.clone(),
         losses: view.losses.clone(),
         last_rehearsal: object

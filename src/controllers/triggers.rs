@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use parking_lot::Mutex;
+use rivven_fsm::status::ConditionType;
 use rivven_fsm::status::Record;
 use serde_json::json;
 use tokio::sync::broadcast;
@@ -162,9 +163,8 @@ impl Triggers {
             let mut topics = caches.topic_names.of(cluster);
             topics.retain(|(namespace, name)| {
                 let topic = caches.topics.get(namespace, name);
-                let status = topic.and_then(|topic| topic.unpack().ok()?.status);
-                let mut conditions = status.into_iter().flat_map(|status| status.conditions);
-                conditions.any(|c| c.type_ == "AclsApplied" && c.status == "False")
+                let topic = topic.and_then(|topic| topic.unpack().ok());
+                topic.is_some_and(|it| it.condition_if(ConditionType::AclsApplied, false).is_some())
             });
             topics
         })

@@ -31,7 +31,7 @@ pub(crate) mod redact;
 pub(crate) mod remembered;
 pub(crate) mod secret;
 pub(crate) mod stateful_set;
-pub(crate) mod status;
+pub mod status;
 pub(crate) mod sync_options;
 pub(crate) mod volume;
 pub(crate) mod write;

@@ -5,15 +5,33 @@ use kube::Resource;
 use kube::core::object::HasStatus;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::Permissions;
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 
 use crate::api::{
     RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
 };
 
-pub(crate) trait CommonStatus: Resource + HasStatus {
+pub trait CommonStatus: Resource + HasStatus {
     fn phase(&self) -> Option<Phase>;
+    fn reason(&self) -> Option<&str>;
     fn message(&self) -> Option<&str>;
     fn conditions(&self) -> &[Condition];
+
+    fn reports(&self, reason: Reason) -> bool {
+        self.reason() == Some(reason.as_str())
+    }
+
+    fn condition(&self, kind: ConditionType) -> Option<&Condition> {
+        self.conditions()
+            .iter()
+            .find(|it| it.type_ == kind.as_str())
+    }
+
+    /// The condition, if it has this status.
+    fn condition_if(&self, kind: ConditionType, status: bool) -> Option<&Condition> {
+        let status = ConditionStatus::from(status).as_str();
+        self.condition(kind).filter(|it| it.status == status)
+    }
 }
 
 macro_rules! common_status {
@@ -21,6 +39,10 @@ macro_rules! common_status {
         impl CommonStatus for $kind {
             fn phase(&self) -> Option<Phase> {
                 Some(self.status.as_ref()?.phase?.into())
+            }
+
+            fn reason(&self) -> Option<&str> {
+                self.status.as_ref()?.reason.as_deref()
             }
 
             fn message(&self) -> Option<&str> {

@@ -96,11 +96,8 @@ fn sink_facts<'a>(sink: &'a SinkConnector, accepted: &'a RivvenConnectSpec) -> C
 /// Returns [`overlaid`] for the cached record. `None`: the connect's own spec is in force, or none is.
 pub(crate) fn in_force(caches: &Caches, connect: &RivvenConnect) -> Option<RivvenConnect> {
     let holds = |kind: ConditionType| {
-        connect.conditions().iter().any(|it| {
-            it.type_ == kind.as_str()
-                && it.status == "True"
-                && it.observed_generation == connect.metadata.generation
-        })
+        let condition = connect.condition_if(kind, true);
+        condition.is_some_and(|it| it.observed_generation == connect.metadata.generation)
     };
     // Callers go through all connects, so the record is parsed only for those that may differ from it.
     if holds(ConditionType::Ready) && holds(ConditionType::SpecAccepted) {

@@ -11,6 +11,7 @@ use crate::annotations::{self, Annotations};
 use crate::api::{InheritedMetadata, RivvenCluster, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::status::CommonStatus;
 use crate::names;
 
 /// Reads the spec that is recorded on an object, or a part of what is recorded with it. Whether that object is to be
@@ -56,13 +57,12 @@ fn accepted<T: Serialize + DeserializeOwned>(caches: &Caches, cluster: ObjectKey
 /// Returns true if a status without `refusedGeneration` reports that the spec was refused, and nobody has edited it since.
 pub(crate) fn was_refused_before_upgrade(cluster: &RivvenCluster) -> bool {
     let generation = cluster.metadata.generation;
-    cluster.status.as_ref().is_some_and(|status| {
-        let mut conditions = status.conditions.iter();
-        conditions
-            .any(|it| it.type_ == ConditionType::SpecAccepted.as_str() && it.status == "False")
-            && status.observed_generation == generation
-            && status.refused_generation != generation
-    })
+    let mut status = cluster.status.iter();
+    cluster
+        .condition_if(ConditionType::SpecAccepted, false)
+        .is_some()
+        && status
+            .any(|it| it.observed_generation == generation && it.refused_generation != generation)
 }
 
 /// Brokers that replicate enforce retention themselves.

@@ -91,9 +91,9 @@ pub(crate) fn cluster_uid(
 }
 
 fn reported(object: &impl CommonStatus, kind: ConditionType) -> Option<Cause> {
-    let mut conditions = object.conditions().iter();
-    let condition = conditions.find(|condition| condition.type_ == kind.as_str())?;
-    let mut reasons = Reason::ALL.iter();
-    let reason = reasons.find(|reason| reason.as_str() == condition.reason)?;
-    Some(Cause::new(*reason, &condition.message))
+    let condition = object.condition(kind)?;
+    Some(Cause::new(
+        Reason::from_code(&condition.reason)?,
+        &condition.message,
+    ))
 }

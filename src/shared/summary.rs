@@ -12,6 +12,7 @@ use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::api::backup::LocalClusterRef;
 use crate::k8s::caches::Caches;
+use crate::k8s::status::CommonStatus;
 
 pub(crate) fn summary(cluster: &RivvenCluster) -> Summary {
     let mut summary = cluster
@@ -65,7 +66,9 @@ pub(crate) fn resolve_cluster_despite(
 
 /// Returns why the proxy refuses all records, if it does.
 pub(crate) fn refusal_of_records(cluster: &RivvenCluster) -> Option<Reason> {
-    let mut conditions = cluster.status.iter().flat_map(|it| &it.conditions);
-    let accepted = conditions.find(|it| it.type_ == ConditionType::RecordsAccepted.as_str())?;
-    Reason::from_code(&accepted.reason).filter(|_| accepted.status == "False")
+    Reason::from_code(
+        &cluster
+            .condition_if(ConditionType::RecordsAccepted, false)?
+            .reason,
+    )
 }

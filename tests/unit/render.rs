@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use rivven_operator::annotations;
 use rivven_operator::api::RivvenClusterSpec;
 use rivven_operator::broker::capabilities;
 use rivven_operator::cluster::render::{Input, Material, admit_operator_of, cluster, operator_of};
@@ -136,7 +137,7 @@ fn mutual_tls_authentication_and_rbac_rules_reach_the_broker() {
     );
     let template = &all[6]["spec"]["template"];
     assert_eq!(
-        template["metadata"]["annotations"][names::RULES],
+        template["metadata"]["annotations"][annotations::RULES.key],
         "hash-of-the-rules"
     );
     let has = |list: &serde_json::Value, entry: &serde_json::Value| {
@@ -169,7 +170,7 @@ fn scram_mounts_only_the_users_file_and_requires_a_login() {
     );
     let template = &all[6]["spec"]["template"];
     assert_eq!(
-        template["metadata"]["annotations"][names::USERS],
+        template["metadata"]["annotations"][annotations::USERS.key],
         "hash-of-the-users"
     );
     let volumes = template["spec"]["volumes"].as_array().unwrap();
@@ -228,7 +229,7 @@ fn every_object_has_the_inherited_metadata() {
             object["kind"] == kind && object["metadata"]["name"] == name
         };
         let annotations = &all.iter().find(is).unwrap()["metadata"]["annotations"];
-        [names::LABELS, names::ANNOTATIONS]
+        [annotations::LABELS.key, annotations::ANNOTATIONS.key]
             .map(|note| annotations[note].as_str().unwrap().to_owned())
     };
     assert_eq!(
@@ -432,10 +433,10 @@ fn the_manual_deployment_runs_a_broker_as_the_operator_does() {
         set["spec"]["template"].clone()
     };
     let (manual, ours) = (pod(&manual), pod(&objects));
-    let annotation = &manual["metadata"]["annotations"][names::REPLAYED];
+    let annotation = &manual["metadata"]["annotations"][annotations::REPLAYED.key];
     assert_eq!(
         *annotation,
-        ours["metadata"]["annotations"][names::REPLAYED]
+        ours["metadata"]["annotations"][annotations::REPLAYED.key]
     );
     assert_eq!(
         manual["spec"]["securityContext"],

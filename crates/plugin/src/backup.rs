@@ -14,6 +14,7 @@ use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use kube::{Resource, ResourceExt};
 use rivven_contract::backup::Progress;
 use rivven_contract::shell;
+use rivven_operator::annotations;
 use rivven_operator::api::{Phase, RivvenBackup, RivvenRestore};
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -215,7 +216,7 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
 
 /// Returns the operator's record of a backup's last successful run.
 async fn last_success(server: &Server, name: &str) -> Result<Value, Error> {
-    Ok(get(server, name).await?["metadata"]["annotations"][names::LAST_BACKUP].clone())
+    Ok(get(server, name).await?["metadata"]["annotations"][annotations::LAST_BACKUP.key].clone())
 }
 
 /// Reads an archive back, and compares it with what was written.

@@ -9,6 +9,7 @@ use clap::Args;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::status::Reason;
+use rivven_operator::annotations;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::k8s::pod;
 use rivven_operator::names;
@@ -119,14 +120,14 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
     let outlook = if let Some(ordinal) = args.broker {
         let pod = brokers::pod(&server, name, ordinal).await?;
         // The UID limits the patch to this pod: its replacement needs no restart.
-        let metadata = json!({ "uid": pod.uid(), "annotations": { names::RESTART: "true", names::RESTART_NOW: args.now.then_some("true") } });
+        let metadata = json!({ "uid": pod.uid(), "annotations": { annotations::RESTART.key: "true", annotations::RESTART_NOW.key: args.now.then_some("true") } });
         server
             .merge::<Pod>(&pod.name_any(), &json!({ "metadata": metadata }))
             .await?;
         format!("Broker {ordinal} of {name} restarts as soon as that is safe.")
     } else {
         let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
-        let patch = json!({ "metadata": { "annotations": { names::RESTARTED_AT: now, names::RESTART_NOW: args.now.then_some(&now) } } });
+        let patch = json!({ "metadata": { "annotations": { names::RESTARTED_AT: now, annotations::RESTART_NOW.key: args.now.then_some(&now) } } });
         server.merge::<RivvenCluster>(name, &patch).await?;
         format!("The brokers of {name} restart, one at a time.")
     };

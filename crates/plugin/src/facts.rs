@@ -2,56 +2,18 @@
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::recovery::Record;
-use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
+use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::api::backup::ArchiveOwner;
-use rivven_operator::api::{RivvenBackup, RivvenCluster, RivvenTopic};
+use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::k8s::pod;
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::rebuild;
 
 /// The value that erases one of the plugin's own records. The operator restores a record that is merely missing.
 pub const ERASED: &str = "";
-
-/// The status of a custom resource.
-pub trait Reports {
-    fn reason(&self) -> Option<&str>;
-
-    fn message(&self) -> Option<&str>;
-
-    fn conditions(&self) -> &[Condition];
-
-    fn reports(&self, reason: Reason) -> bool {
-        self.reason() == Some(reason.as_str())
-    }
-
-    fn condition(&self, kind: ConditionType, status: ConditionStatus) -> Option<&Condition> {
-        let mut all = self.conditions().iter();
-        all.find(|it| it.type_ == kind.as_str() && it.status == status.as_str())
-    }
-}
-
-macro_rules! reports {
-    ($($kind:ty),+) => {$(
-        impl Reports for $kind {
-            fn reason(&self) -> Option<&str> {
-                self.status.as_ref()?.reason.as_deref()
-            }
-
-            fn message(&self) -> Option<&str> {
-                self.status.as_ref()?.message.as_deref()
-            }
-
-            fn conditions(&self) -> &[Condition] {
-                self.status.as_ref().map_or(&[], |it| &it.conditions)
-            }
-        }
-    )+};
-}
-
-reports!(RivvenCluster, RivvenBackup, RivvenTopic);
 
 pub fn name(object: &impl Resource) -> &str {
     object.meta().name.as_deref().unwrap_or_default()
@@ -91,7 +53,7 @@ pub fn has_blank_volume(cluster: &RivvenCluster) -> bool {
 
 /// What a rebuild does not bring back, such as the topics that the backup leaves out.
 pub fn shortfall(cluster: &RivvenCluster) -> Option<&str> {
-    let condition = cluster.condition(ConditionType::RebuildComplete, ConditionStatus::False);
+    let condition = cluster.condition_if(ConditionType::RebuildComplete, false);
     Some(&condition?.message)
 }
 

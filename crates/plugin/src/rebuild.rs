@@ -6,11 +6,12 @@ use clap::Args;
 use rivven_fsm::status::Reason;
 use rivven_operator::annotations::{Annotations, REBUILD};
 use rivven_operator::api::RivvenCluster;
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::names;
 use serde_json::json;
 
 use crate::change::what_follows;
-use crate::facts::{self, Reports, has_blank_volume, shortfall};
+use crate::facts::{self, has_blank_volume, shortfall};
 use crate::server::{Error, Server, Target};
 use crate::text::{plain, say};
 use crate::{args, lenient, name};

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use kube::ResourceExt;
 use kube::api::{AttachParams, ListParams};
 use kube::client::UpgradeConnectionError;
+use rivven_operator::annotations;
 use rivven_operator::api::{RivvenBackup, RivvenConnect};
 use rivven_operator::names;
 use serde_json::Value;
@@ -153,7 +154,7 @@ async fn worker(server: &Server, connect: &str, source: &str) -> Result<(Pod, Ve
     let selector = ListParams::default().labels(&format!("{}={connect}", names::CONNECT));
     let id = format!("source/{source}");
     let runs_it = |pod: &Pod| {
-        let connectors = pod.annotations().get(names::CONNECTORS);
+        let connectors = pod.annotations().get(annotations::CONNECTORS.key);
         let status = pod.status.iter();
         let mut containers = status.flat_map(|status| status.container_statuses.iter().flatten());
         let state = containers.find(|it| it.name == names::CONTAINER);

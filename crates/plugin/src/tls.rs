@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::ResourceExt;
 use rivven_broker_client::tls::{Identity, Presented, client_config};
+use rivven_operator::annotations;
 use rivven_operator::annotations::TLS_PROXY;
 use rivven_operator::names;
 use rustls::pki_types::ServerName;
@@ -32,7 +33,7 @@ impl Tls {
         identity: Option<&Identity>,
     ) -> Result<Option<Self>> {
         let has = |annotation| pod.annotations().contains_key(annotation);
-        if !has(names::CERTIFICATE_HASH) && !has(TLS_PROXY.key) {
+        if !has(annotations::CERTIFICATE_HASH.key) && !has(TLS_PROXY.key) {
             return Ok(None);
         }
         let name = names::config_map(cluster);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use rivven_contract::backup::{LossTimes, Missed, Owner};
+use rivven_contract::backup::FollowerStatus;
 
 use crate::facts::{Pod, pod_fault};
 use crate::status::{Finding, Reason};
@@ -18,25 +18,8 @@ pub struct Follower {
     pub behind: Duration,
     /// The time at which `behind` began. It stays while the backup makes no progress.
     pub behind_since: Option<DateTime<Utc>>,
-    /// What keeps the pod from saving newer records, such as an open transaction.
-    pub held_back: Option<String>,
-    /// The pod's last error, or why it does not respond.
-    pub error: Option<String>,
-    /// The broker has lost records, or has reused their offsets for other records.
-    pub diverged: Option<String>,
-    /// `None` until the pod has read them from the archive.
-    pub loss_times: Option<LossTimes>,
-    /// When those losses were noticed.
-    pub noticed_times: LossTimes,
-    /// Set while the archive refuses the broker.
-    pub owner: Option<Owner>,
-    /// When the pod opened the connection on which it saves.
-    pub saving_since: Option<DateTime<Utc>>,
-    pub missed: Option<Missed>,
-    /// The broker's topics that are missing from the archive. `None` until the pod has compared them.
-    pub left_out: Option<String>,
-    pub superseded: Option<String>,
-    pub recoverable_until: Option<DateTime<Utc>>,
+    /// The pod's answer, sanitized. Without an answer, its `error` says why there is none.
+    pub report: FollowerStatus,
 }
 
 impl Follower {
@@ -44,7 +27,7 @@ impl Follower {
     pub const BEHIND_AFTER: Duration = Duration::from_mins(2);
 
     pub(super) fn divergence(&self) -> Option<Finding> {
-        let what = self.diverged.as_ref()?;
+        let what = self.report.diverged.as_ref()?;
         let seen = format!("the broker has lost records that the archive still keeps: {what}");
         Some(Finding::new(Reason::RecordsGone, seen))
     }
@@ -56,7 +39,7 @@ impl Follower {
 
     /// Unlike other errors, this one does not end by itself, so it is reported before the backup is behind.
     fn refusal(&self) -> Option<Finding> {
-        let why = self.owner.as_ref().and(self.error.as_ref())?;
+        let why = self.report.owner.as_ref().and(self.report.error.as_ref())?;
         let seen = format!("the continuous backup saves nothing: {why}");
         Some(Finding::new(Reason::ArchiveOwnedByAnotherCluster, seen))
     }
@@ -72,8 +55,8 @@ impl Follower {
             .map(|(_, why)| why);
         let why = of_pod
             .as_deref()
-            .or(self.error.as_deref())
-            .or(self.held_back.as_deref())
+            .or(self.report.error.as_deref())
+            .or(self.report.held_back.as_deref())
             .unwrap_or("records are published faster than they are saved");
         let since = self
             .behind_since

@@ -227,6 +227,8 @@ enum Order {
 enum Risk {
     Harmless,
     NeedsLiveRead,
+    /// It needs a live read too.
+    MayStopBroker,
 }
 
 #[derive(PartialEq)]
@@ -241,7 +243,7 @@ impl Step {
     const fn class(&self) -> (Order, Risk, Audience) {
         use Audience::{Operator, User};
         use Order::{Background, InTurn};
-        use Risk::{Harmless, NeedsLiveRead};
+        use Risk::{Harmless, MayStopBroker, NeedsLiveRead};
         match self {
             Self::CreateCanary { .. } => (Background, Harmless, User),
             Self::RecordAborted { .. }
@@ -265,6 +267,12 @@ impl Step {
             | Self::RecordGrowth { .. }
             | Self::RecordEmpty { .. }
             | Self::RecordRebuild(_) => (InTurn, NeedsLiveRead, Operator),
+            // Pods should survive the replacement of their StatefulSet, but data safety must not rely on that.
+            Self::OrphanStatefulSet { .. }
+            | Self::DeleteStatefulSet { .. }
+            | Self::Scale { .. }
+            | Self::RestartPod { .. }
+            | Self::DeletePod { .. } => (InTurn, MayStopBroker, User),
             // A new pod template restarts the brokers, and a restore overwrites a volume.
             Self::Apply(Object::StatefulSet | Object::RestoreJob)
             | Self::DeleteObject { .. }
@@ -273,14 +281,9 @@ impl Step {
             | Self::AdoptVolume { .. }
             | Self::HaltRollout { .. }
             | Self::ExpandVolume { .. }
-            | Self::OrphanStatefulSet { .. }
-            | Self::Scale { .. }
             | Self::ChangeVoters { .. }
             | Self::TransferController { .. }
             | Self::Reassign { .. }
-            | Self::RestartPod { .. }
-            | Self::DeletePod { .. }
-            | Self::DeleteStatefulSet { .. }
             | Self::DeleteVolume { .. }
             | Self::ResizePod { .. }
             | Self::StartEmpty
@@ -325,57 +328,14 @@ impl Step {
         )
     }
 
-    /// Whether the step may stop this broker. The match is exhaustive, so that each new step is
-    /// classified.
+    /// Whether the step may stop this broker.
     pub const fn stops(&self, broker: u32) -> bool {
         match self {
             Self::RestartPod { ordinal, .. } | Self::DeletePod { ordinal, .. } => {
                 *ordinal == broker
             }
             Self::Scale { replicas, .. } => broker >= *replicas,
-            // Pods should survive the replacement of their StatefulSet, but data safety must not rely on
-            // that.
-            Self::DeleteStatefulSet { .. } | Self::OrphanStatefulSet { .. } => true,
-            Self::AddFinalizer
-            | Self::Apply(_)
-            | Self::DeleteObject { .. }
-            | Self::CreateVolume
-            | Self::ReleaseVolume { .. }
-            | Self::AdoptVolume { .. }
-            | Self::Bootstrap { .. }
-            | Self::MarkFormed
-            | Self::CreateCanary { .. }
-            | Self::RecordCanary(_)
-            | Self::RecordRebuild(_)
-            | Self::StartEmpty
-            | Self::RetainVolume { .. }
-            | Self::ResizePod { .. }
-            | Self::ElectLeaders { .. }
-            | Self::HaltRollout { .. }
-            | Self::ExpandVolume { .. }
-            | Self::TryExpansion { .. }
-            | Self::RecordGrowth { .. }
-            | Self::AddLearner { .. }
-            | Self::ChangeVoters { .. }
-            | Self::TransferController { .. }
-            | Self::RecordMoves { .. }
-            | Self::Reassign { .. }
-            | Self::RecordEmpty { .. }
-            | Self::KeepVolume { .. }
-            | Self::DeleteVolume { .. }
-            | Self::RemoveFinalizer
-            | Self::RecordAborted { .. }
-            | Self::RecordLosses { .. }
-            | Self::LabelClaim { .. }
-            | Self::RecordNamespaces { .. }
-            | Self::CreateCa
-            | Self::RecordCa { .. }
-            | Self::RecordCaPublication { .. }
-            | Self::IssueCertificate { .. }
-            | Self::UpdateSecret { .. }
-            | Self::RecordCaReplacement
-            | Self::RefreshPod { .. }
-            | Self::Job(_) => false,
+            _ => matches!(self.class().1, Risk::MayStopBroker),
         }
     }
 
@@ -397,7 +357,7 @@ impl ReconcileStep for Step {
         let (_, risk, audience) = self.class();
         if self.is_background() {
             return StepPolicy {
-                needs_live_read: risk == Risk::NeedsLiveRead,
+                needs_live_read: risk != Risk::Harmless,
                 runs_without_status: matches!(
                     self,
                     Self::RecordLosses { .. }
@@ -413,7 +373,7 @@ impl ReconcileStep for Step {
             };
         }
         StepPolicy {
-            needs_live_read: risk == Risk::NeedsLiveRead,
+            needs_live_read: risk != Risk::Harmless,
             // External access neither blocks the brokers nor waits for them.
             runs_after_failure: self.is_external_access(),
             // The brokers must not stop for a volume expansion that was rejected.

@@ -197,11 +197,10 @@ async fn has_foreign_claim(
 /// so the next reconcile reads each object and reports the collision.
 fn is_first_attempt(caches: &Caches, cluster: &RivvenCluster) -> bool {
     let key = ObjectKey::of(cluster);
+    let ready = cluster.condition(ConditionType::Ready);
     let is_new = match cluster.phase() {
         None => true,
-        Some(Phase::Pending) => cluster.conditions().iter().any(|it| {
-            it.type_ == ConditionType::Ready.as_str() && it.reason == Reason::Applying.as_str()
-        }),
+        Some(Phase::Pending) => ready.is_some_and(|it| it.reason == Reason::Applying.as_str()),
         Some(_) => false,
     };
     // These write to a volume before the StatefulSet is created, and a foreign one may use it.

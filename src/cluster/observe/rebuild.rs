@@ -1,7 +1,6 @@
 //! Observes what the rebuild of a lost volume depends on.
 
 use chrono::{DateTime, TimeDelta, Utc};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use rivven_contract::versions::NEWEST;
 use rivven_fsm::Phase;
@@ -176,10 +175,12 @@ fn fault(live: &LiveCluster<'_>, backup: &RivvenBackup, now: DateTime<Utc>) -> O
     let name = backup.name_any();
     // A restart explains neither a fault that needs a person, nor one that was reported before it.
     let is_explained = is_restarting(live, now)
-        && condition(backup, ConditionType::Stalled).is_none()
-        && condition(live.cluster, ConditionType::RebuildComplete).is_none();
-    if let Some(degraded) =
-        condition(backup, ConditionType::Degraded).filter(|it| it.status == "True")
+        && backup.condition(ConditionType::Stalled).is_none()
+        && live
+            .cluster
+            .condition(ConditionType::RebuildComplete)
+            .is_none();
+    if let Some(degraded) = backup.condition_if(ConditionType::Degraded, true)
         && !is_explained
     {
         let reason = &degraded.reason;
@@ -208,13 +209,6 @@ fn competes_with_recovery(cluster: &RivvenCluster, reason: &str) -> bool {
         Some(Reason::ArchiveTakenOver | Reason::RecordsGone) => true,
         _ => false,
     }
-}
-
-fn condition(object: &impl CommonStatus, kind: ConditionType) -> Option<&Condition> {
-    object
-        .conditions()
-        .iter()
-        .find(|it| it.type_ == kind.as_str())
 }
 
 /// Returns true while the broker is down as planned, and until a backup can have noticed that it is back. The phase

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, ResourceExt};
+use rivven_fsm::status::ConditionType;
 use tokio::time::Instant;
 
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::k8s::caches::Caches;
+use crate::k8s::status::CommonStatus;
 use crate::memory::{CollectedAcls, Memory};
 use crate::names;
 use crate::shared::acls::{self, Rules};
@@ -22,12 +23,11 @@ pub(crate) const ACL_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// Returns true if the current generation of a topic was reconciled and accepted.
 pub fn is_accepted(topic: &RivvenTopic) -> bool {
-    topic.status.as_ref().is_some_and(|status| {
-        let accepted =
-            |condition: &Condition| condition.type_ == "SpecAccepted" && condition.status == "True";
-        status.observed_generation == topic.metadata.generation
-            && status.conditions.iter().any(accepted)
-    })
+    let observed = topic.status.as_ref().map(|it| it.observed_generation);
+    observed == Some(topic.metadata.generation)
+        && topic
+            .condition_if(ConditionType::SpecAccepted, true)
+            .is_some()
 }
 
 /// Adds the ACLs of all topics of a cluster to its desired ConfigMap.

@@ -73,31 +73,23 @@ pub(crate) async fn observe(
 ) -> Result<ClusterView, ObserveError> {
     let live = live_cluster::read(observer, cluster).await?;
     let found = stages::read(observer, &live, meta.now).await;
-    let (chosen, check_job) = stages::choose(observer, &live, &found, meta.now).await;
-    let objects = stages::compare(observer, &found, &chosen, check_job, meta.now).await?;
-    let brokers = stages::brokers(observer, &found, &chosen, &objects, meta.now).await?;
-    Ok(Box::pin(assemble(observer, meta, &found, &chosen, objects, brokers)).await)
+    let (chosen, check_job) = stages::choose(&found).await;
+    let objects = stages::compare(&found, &chosen, check_job).await?;
+    let brokers = stages::brokers(&found, &chosen, &objects).await?;
+    Ok(Box::pin(assemble(meta, &found, &chosen, objects, brokers)).await)
 }
 
 async fn assemble(
-    observer: &Observer,
     meta: Meta,
-    Found { reports, .. }: &Found<'_>,
+    found: &Found<'_>,
     chosen: &Chosen<'_>,
     objects: Objects,
-    Brokers {
-        all: brokers,
-        disk,
-        resizes,
-    }: Brokers,
+    brokers: Brokers,
 ) -> ClusterView {
-    let Objects {
-        mut desired,
-        mut compared,
-        restoring,
-        own_ca,
-        ..
-    } = objects;
+    let (observer, reports) = (found.observer, &found.reports);
+    let (brokers, disk, resizes) = (brokers.all, brokers.disk, brokers.resizes);
+    let (mut desired, mut compared) = (objects.desired, objects.compared);
+    let (restoring, own_ca) = (objects.restoring, objects.own_ca);
     let Chosen { pods, choice, .. } = chosen;
     let (live, key, revision) = (pods.live, pods.live.key, chosen.revision());
     let (spec, now) = (&*revision.spec, meta.now);

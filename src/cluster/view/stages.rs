@@ -30,6 +30,9 @@ use crate::observer::Observer;
 use crate::shared::certificate::ProxyCertificate;
 
 pub(super) struct Found<'a> {
+    pub observer: &'a Observer,
+    live: &'a LiveCluster<'a>,
+    now: DateTime<Utc>,
     proxy_certificate: Option<ProxyCertificate>,
     own_ca: Option<LiveCa>,
     references: References<'a>,
@@ -38,11 +41,14 @@ pub(super) struct Found<'a> {
 
 /// Reads what the cluster's specs refer to, and asks its brokers.
 pub(super) async fn read<'a>(
-    observer: &Observer,
-    live: &'a LiveCluster<'_>,
+    observer: &'a Observer,
+    live: &'a LiveCluster<'a>,
     now: DateTime<Utc>,
 ) -> Found<'a> {
     Found {
+        observer,
+        live,
+        now,
         proxy_certificate: Box::pin(proxy::poll(observer, live.key, now)).await,
         own_ca: Box::pin(own_ca::read(&observer.reader, live)).await,
         references: read_references(&observer.reader, live.key, live.specs(), live.own_set()).await,
@@ -68,12 +74,8 @@ impl Chosen<'_> {
 }
 
 /// Lets `rivven_fsm::change` choose the revision in force. Its checks can ask the API server, or need a Job.
-pub(super) async fn choose<'a>(
-    observer: &'a Observer,
-    live: &'a LiveCluster<'a>,
-    found: &'a Found<'a>,
-    now: DateTime<Utc>,
-) -> (Chosen<'a>, ObjectState) {
+pub(super) async fn choose<'a>(found: &'a Found<'a>) -> (Chosen<'a>, ObjectState) {
+    let (observer, live, now) = (found.observer, found.live, found.now);
     let (known, reports) = (observer.known(), &found.reports);
     let mut request = request::request(known, live);
     let facts = request::facts(known, live, &reports.brokers, now);
@@ -114,19 +116,13 @@ pub(super) struct Objects {
 
 /// Renders the desired objects, and finds how the live ones differ.
 pub(super) async fn compare(
-    observer: &Observer,
     found: &Found<'_>,
     chosen: &Chosen<'_>,
     check_job: ObjectState,
-    now: DateTime<Utc>,
 ) -> Result<Objects, ObserveError> {
     let (pods, revision, bytes) = (&chosen.pods, chosen.revision(), chosen.storage_bytes);
-    let (live, spec) = (pods.live, &*revision.spec);
-    let Found {
-        references,
-        reports,
-        ..
-    } = found;
+    let (observer, live, spec) = (found.observer, found.live, &*revision.spec);
+    let (references, reports) = (&found.references, &found.reports);
     let own_ca = found
         .own_ca
         .as_ref()
@@ -138,7 +134,7 @@ pub(super) async fn compare(
     let mut desired = desired.with_surplus_monitor(is_surplus);
     let mut compared =
         compare_objects(observer, live, references, reports, spec, &desired.objects).await;
-    let (backup, source) = rebuild::backup(pods.known, live, revision, now);
+    let (backup, source) = rebuild::backup(pods.known, live, revision, found.now);
     let (input, set) = (
         pods.input(revision),
         desired.objects.get(&Object::StatefulSet),
@@ -186,18 +182,12 @@ pub(super) struct Brokers {
 
 /// Adds the volumes of the brokers, and why a broker does not run. That can ask the API server and the kubelets.
 pub(super) async fn brokers(
-    observer: &Observer,
-    Found { reports, .. }: &Found<'_>,
+    found: &Found<'_>,
     chosen: &Chosen<'_>,
     objects: &Objects,
-    now: DateTime<Utc>,
 ) -> Result<Brokers, ObserveError> {
-    let Observer {
-        caches,
-        reader,
-        memory,
-        ..
-    } = observer;
+    let (observer, reports, now) = (found.observer, &found.reports, found.now);
+    let (caches, reader, memory) = (&observer.caches, &observer.reader, &observer.memory);
     let (live, bytes) = (chosen.pods.live, chosen.storage_bytes);
     let in_force = chosen.choice.in_force.as_ref().map(|it| &*it.spec);
     let is_single = !chosen.revision().capabilities().clustering;

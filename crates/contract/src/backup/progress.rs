@@ -27,7 +27,7 @@ impl Progress {
 }
 
 /// The response of `rivven-backup follow`.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FollowerStatus {
     /// Always 0.
@@ -36,9 +36,12 @@ pub struct FollowerStatus {
     #[serde(serialize_with = "in_milliseconds")]
     pub recoverable_until: Option<DateTime<Utc>>,
     pub behind_seconds: u32,
+    /// What keeps it from saving newer records, such as an open transaction.
     pub held_back: Option<String>,
     pub error: Option<String>,
+    /// The broker has lost records, or has reused their offsets for other records.
     pub diverged: Option<String>,
+    /// `None` until it has read them from the archive.
     pub loss_times: Option<LossTimes>,
     pub noticed_times: Option<LossTimes>,
     /// Set while the archive refuses the broker.
@@ -48,6 +51,6 @@ pub struct FollowerStatus {
     pub saving_since: Option<DateTime<Utc>>,
     pub superseded: Option<String>,
     pub missed: Option<Missed>,
-    /// The topics that the broker has and the archive does not.
+    /// The topics that the broker has and the archive does not. `None` until it has compared them.
     pub left_out: Option<String>,
 }

@@ -10,6 +10,7 @@ use rivven_fsm::recovery::{self, Evidence, KnownVolume, Ownership, Request, Sour
 use rivven_fsm::status::Reason;
 use rivven_operator::annotations::{Annotations, REBUILD};
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::{canary, names, rebuild};
 
 use super::evidence::{self, is_only_archive_lost};
@@ -17,7 +18,7 @@ use super::messages::{NOT_PROTECTED, OTHER_PATH, several_brokers};
 use super::observe::{is_ambiguous, is_of_claim, is_retained, main_backup};
 use super::owner;
 use crate::facts::{
-    self, Reports, archive_owner, created, has_blank_volume, is_deleting, is_protected, phase,
+    self, archive_owner, created, has_blank_volume, is_deleting, is_protected, phase,
     unswitched_recovery,
 };
 use crate::server::{Error, Server};

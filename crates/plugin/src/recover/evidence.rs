@@ -8,9 +8,10 @@ use rivven_operator::annotations::{Annotations, RECORDS_LOST, RESTORING};
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::cluster::losses::names_volume;
 use rivven_operator::k8s::pod;
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::{canary, evidence, rebuild};
 
-use crate::facts::{Reports, created, is_bound, name, phase, volume_lost_at, volume_name};
+use crate::facts::{created, is_bound, name, phase, volume_lost_at, volume_name};
 
 /// All that the cluster, its claim and its `backups` show. The released volumes are left to the caller.
 pub fn of_cluster(
@@ -101,9 +102,8 @@ pub fn other_volume(cluster: &RivvenCluster, volume: &PersistentVolume) -> Known
 #[cfg(test)]
 mod tests {
     use rivven_fsm::recovery::{Source, rank};
-    use rivven_operator::annotations::{CANARY, REBUILD_STATE, RESTORED};
+    use rivven_operator::annotations::{ADOPT_VOLUMES, CANARY, REBUILD_STATE, RESTORED};
     use rivven_operator::cluster::losses;
-    use rivven_operator::names;
     use serde_json::{Value, json};
 
     use super::*;
@@ -154,7 +154,7 @@ mod tests {
         for (annotations, claim, began_empty) in [
             (none.clone(), &new, true),
             (none.clone(), &Value::Null, true),
-            (json!({ names::ADOPT_VOLUMES: "true" }), &new, true),
+            (json!({ ADOPT_VOLUMES.key: "true" }), &new, true),
             (none, &claim(BEFORE), false),
             (json!({ RESTORED.key: "present" }), &new, false),
             (state(CANARY.key, "acceptedAt"), &new, false),

@@ -2,12 +2,13 @@
 
 use rivven_contract::shell;
 use rivven_fsm::recovery::{Object, Obstacle, Presence, Record, Request, Source, Step, rank, time};
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::names;
 use serde_json::json;
 
 use super::evidence;
 use super::observe::{View, is_of_claim};
-use crate::facts::{self, Reports, archive_owner, shortfall};
+use crate::facts::{self, archive_owner, shortfall};
 use crate::text::plain;
 
 pub const PAGE: &str = "docs/repair/recover.md";
@@ -244,7 +245,7 @@ pub fn taint(node: &str) -> String {
 }
 
 /// The reason and the message of an object's status.
-pub fn status(object: &impl Reports) -> String {
+pub fn status(object: &impl CommonStatus) -> String {
     match object.reason() {
         Some(reason) => plain(&format!(
             "{reason}: {}",

@@ -6,20 +6,20 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::rebuild::NO_VOLUME;
 use rivven_fsm::recovery::{Backup, Claim, Holder, Observation, Presence, Request, Volume};
-use rivven_fsm::status::ConditionStatus::{False, True};
 use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::annotations::{
     Annotations, CONFIRM_LOSS, REBUILD, RESTORING, TAKE_OVER_ARCHIVE,
 };
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::k8s::pod;
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::rebuild::recovery;
 use rivven_operator::{canary, names};
 
 use super::evidence::{self, is_only_archive_lost};
 use super::owner::{self, backups_of};
 use crate::facts::{
-    Reports, archive_owner, claim_ref, created, is_bound, is_deleting, is_protected, name, phase,
+    archive_owner, claim_ref, created, is_bound, is_deleting, is_protected, name, phase,
     volume_lost_at, volume_name,
 };
 use crate::lenient;
@@ -114,7 +114,7 @@ impl<'a> View<'a> {
         if rebuild_backup(cluster) == Some(name(backup)) {
             return Some(
                 &cluster
-                    .condition(ConditionType::RebuildPossible, False)?
+                    .condition_if(ConditionType::RebuildPossible, false)?
                     .message,
             );
         }
@@ -133,7 +133,7 @@ impl<'a> View<'a> {
             None => false,
         };
         let are_records_gone = cluster
-            .condition(ConditionType::RecordsPresent, False)
+            .condition_if(ConditionType::RecordsPresent, false)
             .is_some();
         // A confirmation changes no generation that would show that the status is behind.
         let is_loss_current = canary::recorded(cluster).lost_at.is_some()
@@ -155,7 +155,7 @@ impl<'a> View<'a> {
             has_several_brokers: cluster.spec.replicas > 1
                 || set.and_then(|it| it.spec.as_ref()?.replicas) > Some(1),
             is_status_current: observed == cluster.metadata.generation,
-            serves: cluster.condition(ConditionType::Serving, True).is_some()
+            serves: cluster.condition_if(ConditionType::Serving, true).is_some()
                 && self.pod.as_ref().is_some_and(is_ready)
                 && (!are_records_gone || is_loss_current),
             are_records_gone,

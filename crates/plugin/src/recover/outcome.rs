@@ -6,11 +6,11 @@ use anyhow::{Result, bail};
 use chrono::{DateTime, SecondsFormat};
 use rivven_contract::shell;
 use rivven_fsm::recovery::{Command, Obstacle, Request};
-use rivven_fsm::status::ConditionStatus::True;
 use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::annotations::{Annotations, TAKE_OVER_ARCHIVE, TOPIC_MADE_AT};
 use rivven_operator::api::{RivvenBackup, RivvenTopic};
 use rivven_operator::canary;
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::rebuild::recovery;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use super::execute::{ATTEMPTS, Writer};
 use super::messages::{obstacle, status, way_back};
 use super::observe::View;
 use super::waiting::{PATIENCE, pause};
-use crate::facts::{self, Reports, archive_owner, is_deleting};
+use crate::facts::{self, archive_owner, is_deleting};
 use crate::server::{Error, Server};
 use crate::text::{plain, say};
 
@@ -136,12 +136,12 @@ fn is_settled(view: &View<'_>, topics: &[RivvenTopic]) -> bool {
     view.seen.serves
         && topics
             .iter()
-            .all(|it| is_managed(it) || it.condition(ConditionType::Stalled, True).is_some())
+            .all(|it| is_managed(it) || it.condition_if(ConditionType::Stalled, true).is_some())
         && view.backups.iter().flatten().all(is_known)
 }
 
 fn is_managed(topic: &RivvenTopic) -> bool {
-    topic.condition(ConditionType::Ready, True).is_some()
+    topic.condition_if(ConditionType::Ready, true).is_some()
 }
 
 /// The topics of the cluster, in all namespaces if the person may list those.

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rivven_fsm::recovery::{Object, Wait};
-use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
+use rivven_fsm::status::{ConditionType, Reason};
+use rivven_operator::k8s::status::CommonStatus;
 use tokio::time::{Instant, sleep};
 
 use super::messages::{object, status, taint};
 use super::observe::View;
-use crate::facts::{Reports, name};
+use crate::facts::name;
 use crate::text::{plain, say};
 
 /// How long Kubernetes, the operator or a backup may show no progress.
@@ -79,9 +80,7 @@ fn is_retrying(view: &View<'_>) -> bool {
 
 fn limit(view: &View<'_>, wait: Wait) -> Duration {
     // `status.reason` may name a risk instead of the progress.
-    let cause = view
-        .cluster
-        .condition(ConditionType::Ready, ConditionStatus::False);
+    let cause = view.cluster.condition_if(ConditionType::Ready, false);
     let cause = cause.filter(|_| view.seen.is_status_current);
     let reports = |reason: Reason| cause.is_some_and(|it| it.reason == reason.as_str());
     match wait {

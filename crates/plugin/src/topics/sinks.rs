@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use rivven_contract::pattern;
 use rivven_fsm::connect::Subscription;
+use rivven_operator::annotations;
 use rivven_operator::api::RivvenConnect;
 use rivven_operator::names;
 use serde_json::Value;
@@ -141,7 +142,7 @@ impl Sink {
             .await
             .map_err(Error::from)?
         {
-            let connectors = pod["metadata"]["annotations"][names::CONNECTORS]
+            let connectors = pod["metadata"]["annotations"][annotations::CONNECTORS.key]
                 .as_str()
                 .unwrap_or_default();
             let has_ended = matches!(

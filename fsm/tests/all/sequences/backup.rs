@@ -61,7 +61,7 @@ impl World for Backup {
         "the object is deleted" => w.observed.deletion = true,
         "the attempt fails" => w.observed.runs.failed = w.observed.runs.running.take(),
         "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.observed.archive_job.jobs, n),
-        "the broker reuses offsets" => w.observed.follower.get_or_insert_default().diverged = Some(text()),
+        "the broker reuses offsets" => w.observed.follower.get_or_insert_default().report.diverged = Some(text()),
         "the proxy lacks the login" => w.observed.archive_job.login = PolicySync::Pending,
         "the policy becomes too large" => w.observed.archive_job.login = PolicySync::LeftOut,
         "the cluster is upgraded" => w.observed.cluster = not_ready(Phase::Upgrading),

@@ -11,6 +11,7 @@ use kube::ResourceExt;
 use kube::api::{ListParams, LogParams};
 use kube::runtime::watcher;
 use rivven_e2e::{Place, wait};
+use rivven_operator::annotations;
 use rivven_operator::api::{Phase, RivvenConnect, RivvenConnectStatus};
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -152,7 +153,7 @@ fn overlaps(
             Ok(watcher::Event::Apply(pod) | watcher::Event::InitApply(pod)) => {
                 let runs = pod
                     .annotations()
-                    .get(names::CONNECTORS)
+                    .get(annotations::CONNECTORS.key)
                     .cloned()
                     .unwrap_or_default();
                 live.insert(pod.name_any(), runs);

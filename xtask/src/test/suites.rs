@@ -123,7 +123,7 @@ pub(crate) enum Suite {
     Machines,
     /// The quick start with the image from the Dockerfile.
     Image,
-    /// The quick start with the programs that cargo installs from the checkout.
+    /// The quick start with the programs that cargo installs from the packaged crates and from a git URL.
     Packages,
     /// The tight bounds on time, rates and memory, without Kubernetes. It needs an idle machine.
     Benchmarks,

@@ -74,11 +74,18 @@ pub(super) fn quick_start_with(archive: &Path, cluster: Cluster) -> Result<()> {
     quick_start::test(cluster)
 }
 
-/// Installs the shipped programs as the manual does, and runs the quick start with them.
+/// Installs the operator from a git URL. Then installs all shipped programs from their packaged crates, and runs the quick
+/// start with those.
 pub(super) fn quick_start_after_install(cluster: Cluster) -> Result<()> {
     let root = paths::cache()?.join("packages/installed");
-    let install = script("packages.sh")?.arg(&root).args(checkout::shipped());
-    step("installing the programs", || install.followed())?;
+    let from = |source| anyhow::Ok(script("packages.sh")?.arg(source).arg(&root));
+    let install = from("git")?.arg("rivven-operator");
+    step("installing from a git URL", || install.followed())?;
+    let operator = program(root.join("bin/rivven-operator"));
+    let version = operator.arg("--version").read()?;
+    ensure!(version.contains(env!("CARGO_PKG_VERSION")), "{version}");
+    let install = from("crates")?.args(checkout::shipped());
+    step("installing from the packaged crates", || install.followed())?;
     cluster.up_without_operator(&[])?;
     cluster.load_operator(&root.join("bin/rivven-operator"))?;
     quick_start::test(cluster)?;

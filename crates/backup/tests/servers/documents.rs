@@ -35,7 +35,7 @@ fn object<K: DeserializeOwned + Serialize>(kind: &str) -> Value {
 /// What the container in a pod template runs.
 fn arguments(template: &Value) -> String {
     let container = &template["spec"]["containers"][0];
-    assert_eq!(container["image"], "REGISTRY/rivven-operator:0.2.0");
+    assert_eq!(container["image"], "REGISTRY/rivven-operator:0.3.0");
     assert_eq!(container["command"][0], "/rivven-backup");
     "rivven-backup ".to_owned() + &joined(&container["args"])
 }

@@ -103,7 +103,7 @@ annotations! {
     MOVES: Text = "rivven.io/moves", on "RivvenCluster", Record, copied,
         "replicas that are being moved, at most 16. `{\"orders/3\":\"4->1 of 3\"}`: one of the three replicas of partition 3 of `orders` moves from broker 4 to broker 1";
     NEW_DEFAULTS: Flag = "rivven.io/new-defaults", on "RivvenCluster and its ConfigMap", Record, copied,
-        "it has the [defaults of a new cluster](../run/clusters.md#defaults). The ConfigMap of an older cluster has `false`";
+        "it has the [defaults of a new cluster](../run/upgrade-from-0.1.md#older-clusters). The ConfigMap of an older cluster has `false`";
     PACKED_TOPICS: Json = "rivven.io/packed-topics", on "RivvenCluster", Record, copied,
         "names and patterns of the topics that may hold packed changes, by the namespace of their source. A person may add it";
     REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,

@@ -135,8 +135,8 @@ pub struct TopicConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: Option<i32>,
-    /// Largest record batch in bytes. No effect on Rivven 0.0.22 while it has the default value. The proxy enforces any
-    /// other, but a cluster without the annotation `rivven.io/new-defaults` needs
+    /// Largest record batch in bytes. The proxy enforces any value but the default. For that, a cluster
+    /// without the annotation `rivven.io/new-defaults` needs
     /// `sidecars.proxyEnforcesMaxMessageBytes`.
     #[serde(default = "max_message_bytes")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]

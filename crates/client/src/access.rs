@@ -1,4 +1,24 @@
 //! The access policy that the operator writes and the proxy enforces.
+//!
+//! ```json
+//! {
+//!   "mode": "Enforce", "rules": true, "certificates": false, "key": "A-STABLE-RANDOM-SECRET",
+//!   "users": {
+//!     "analytics": {
+//!       "passwords": ["$scram-sha-256$4096$SALT$STORED_KEY$SERVER_KEY"],
+//!       "admin": false, "topics": {"events-*": ["Read"]}, "groups": {"analytics": ["Read"]}
+//!     }
+//!   },
+//!   "topics": {"orders": {"analytics": ["Read"], "*": ["Describe"]}}
+//! }
+//! ```
+//!
+//! If the policy's field `rules` is true, users have only the permissions that the policy grants. There are no deny
+//! rules, and the user `*` means every logged-in user. If `rules` is false, every user may do everything.
+//!
+//! To audit only the rules, set `"mode": "Enforce"`, `"rules": false` and `"auditRules": true`. The proxy then refuses
+//! clients without a login, and treats the requests of logged-in users as in audit mode. With any other `mode` or
+//! `rules`, `auditRules` has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;

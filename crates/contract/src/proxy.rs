@@ -12,14 +12,17 @@ use crate::disk::DiskHealth;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProxyHealth {
+    /// Clients use transactions.
     pub transactions: bool,
     pub aborted_ranges: Option<AbortedRanges>,
+    /// The losses of records that it has found since its start.
     pub losses: Vec<String>,
     /// The id of each loss, in the same order. An older proxy sends none.
     pub loss_ids: Vec<String>,
-    /// A client address that has recently lost a connection to `maxConnectionsPerIp`.
+    /// A client address that has lost a connection to `maxConnectionsPerIp` in the last ten minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limited_address: Option<IpAddr>,
+    /// The logins that a quota has delayed in the last two minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limited_logins: Option<LimitedLogins>,
     /// The proxy wants to know which topics have a `RivvenTopic`.

@@ -1,4 +1,30 @@
 //! Applies the parts of a refused spec that do not depend on its pod, and cannot delete data.
+//!
+//! If a new broker pod fails its check, the operator refuses the pod. If the pod passes the check but does not start,
+//! the operator halts the rollout (`RolloutHalted`). A cluster with only one broker then rolls back to its old pod.
+//! During a refusal or a halt, some settings of the new spec apply anyway:
+//!
+//! | Settings | While the pod is refused or halted |
+//! |---|---|
+//! | `storage.size`, `storage.autoExpand`, `podDisruptionBudget`, `metrics.serviceMonitor` | apply |
+//! | longer retention, and a reclaim policy of `Retain` | apply |
+//! | `maintenanceWindows`, `minReadySeconds` | apply, but not while an earlier edit is still waiting for its broker restart |
+//! | shorter retention, a reclaim policy of `Delete`, `storage.rebuild`, `replicas` | wait, because they can delete data (but see below) |
+//! | `auth`, `tls` | wait. A rollback keeps the old or the new login settings, whichever are stricter (but see below) |
+//! | `networkPolicy`, `allowedNamespaces`, `externalAccess`, `ingress` | apply, but wait if the edit also changes `auth` or `tls`. During a halt, they grant no new access (see below) |
+//!
+//! - The settings that can delete data, such as shorter retention, wait only until the new pod passes its check. If
+//!   that pod then fails to start, they are already in effect, and the rollback does not undo them.
+//! - During a halt, the network settings in the last row can take access away, but cannot grant or restore it. For
+//!   example, a namespace that is removed from `networkPolicy.clientsFrom` during a halt, and added again, stays
+//!   blocked until the halt ends.
+//! - A rollback keeps stricter login settings, with two exceptions: the old pod does not support them, or they were the
+//!   only change to the pod, so that keeping them would recreate the failed pod.
+//! - None of the table's settings applies if the operator refuses the spec itself: because it is invalid, unsupported
+//!   or not allowed, or changes the storage class of existing volumes.
+//! - If the old pod fails too after a rollback, the operator tries the new pod again.
+//! - A halt ends by itself if the failed broker pod becomes ready before it is replaced. If the operator was upgraded
+//!   during that halt, the operator may then restart the broker once more, to give it the new release's sidecars.
 
 use super::inputs::Inputs;
 use super::workload::{Part, Workload};

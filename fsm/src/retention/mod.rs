@@ -4,6 +4,13 @@
 //! later one. A record without a valid timestamp is kept until a later one proves it old enough. By
 //! size: the sizes of a partition's newest records are added up, and records that cannot be measured
 //! count as zero. So no record within its retention is deleted.
+//!
+//! If the operator's or the broker's clock is set back by more than a minute, retention pauses for two resyncs (by
+//! default ten minutes), as it does after a new limit.
+//!
+//! Retention pauses again when the clock returns to the time from which it was set back, so that correcting the clock
+//! cannot cut the pause short. For example, a clock is set from 12:00 to 11:00 by mistake, and corrected to 12:01 a
+//! minute later. Retention then resumes at 12:11.
 
 mod aged;
 mod checkpoint_reads;

@@ -504,7 +504,7 @@ reasons! {
     Warning: RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore. After `restoreFrom`, run `kubectl rivven confirm` instead, which lets restored records expire.",
     /// The cluster started empty, because the backup had no records at the restore point or time that `restoreFrom`
     /// selects.
-    Warning: NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/repair/recover.md#a-new-cluster-from-the-backup. Otherwise run `kubectl rivven confirm`, which lets records expire.",
+    Warning: NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/protect/restore.md#a-new-cluster-from-the-backup. Otherwise run `kubectl rivven confirm`, which lets records expire.",
     /// The operator checks that the changed pod can start, before it stops the running pod.
     NoAlert: CheckingPod => "Wait; the running pod stays until the check has passed.",
     /// Kubernetes would refuse the changed pod, or could not start it, so the running pod stays.

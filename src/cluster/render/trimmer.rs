@@ -1,4 +1,13 @@
 //! The containers that keep the write-ahead log of a released broker empty, and check its volume.
+//!
+//! | The spec | CPU of the init container `check-volume` |
+//! |---|---|
+//! | `sidecars.walTrimmer.resources` is set | the values in that field |
+//! | the broker has no CPU limit | no limit |
+//! | broker and proxy have CPU limits | the proxy's request and limit. The check and the proxy never run together, so this needs no extra quota |
+//! | only the broker has a CPU limit | 50m |
+//!
+//! A low CPU limit slows the check, and so prolongs every broker restart.
 
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, ResourceRequirements, Volume, VolumeMount,

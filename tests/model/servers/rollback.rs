@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::shell::{edit, run, stored};
 
-const PAGE: &str = include_str!("../../../docs/run/upgrade.md");
+const PAGE: &str = include_str!("../../../docs/run/upgrade-from-0.1.md");
 const HOUR: i64 = 3_600_000;
 const WEEK: i64 = 168 * HOUR;
 const FOREVER: i64 = -1;

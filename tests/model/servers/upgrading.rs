@@ -1,4 +1,4 @@
-//! The commands with which the changelog finds the objects that a changed default affects, on objects of 0.1.6.
+//! The commands with which the changelog and the manual find the objects that a changed default affects, on objects of 0.1.6.
 
 use rivven_fsm::cluster::Exposure;
 use rivven_operator::api::RivvenCluster;
@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use crate::shell::{edit, run, stored};
 
 const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
+const FROM_0_1: &str = include_str!("../../../docs/run/upgrade-from-0.1.md");
+const OTHERS: &str = "Changes that can break clients and scripts";
 const LOCKED_OUT: &str = "Changes that can lock clients out";
 const RUNNING: &str = "Defaults that change for running clusters";
 const CLUSTERS: &str = "Defaults of new clusters";
@@ -17,8 +19,13 @@ const WORKER: &str = "The default worker";
 
 #[track_caller]
 fn assert_finds(heading: &str, objects: &[Value], expected: &[&str]) {
-    assert_eq!(run(CHANGELOG, heading, objects), expected);
-    let table = section(CHANGELOG, heading).unwrap();
+    let page = if [LOCKED_OUT, OTHERS].contains(&heading) {
+        CHANGELOG
+    } else {
+        FROM_0_1
+    };
+    assert_eq!(run(page, heading, objects), expected);
+    let table = section(page, heading).unwrap();
     for line in expected {
         let (_, row) = line.split_once(": ").unwrap();
         assert!(table.contains(&format!("\n| `{row}` |")), "no row: {line}");
@@ -34,11 +41,43 @@ fn with_cluster(fixture: &str, spec: &Value) -> Vec<Value> {
 
 #[test]
 fn every_command_is_tested_and_accepts_a_kubernetes_without_objects() {
-    let headings = [LOCKED_OUT, RUNNING, CLUSTERS, TOPICS, CONNECTORS, WORKER];
-    assert_eq!(blocks(CHANGELOG, "bash").len(), headings.len());
+    let headings = [
+        LOCKED_OUT, OTHERS, RUNNING, CLUSTERS, TOPICS, CONNECTORS, WORKER,
+    ];
+    let (of_0_1, _rollback) = FROM_0_1
+        .split_once("## Return to an earlier operator")
+        .unwrap();
+    assert_eq!(
+        blocks(&[CHANGELOG, of_0_1].concat(), "bash").len(),
+        headings.len()
+    );
     for heading in headings {
         assert_finds(heading, &[], &[]);
     }
+}
+
+#[test]
+fn guests_transactions_restores_and_a_short_delay_are_found() {
+    let mut objects = stored("default-cluster");
+    assert_finds(OTHERS, &objects, &[]);
+    let rebuild = json!({ "onNodeLoss": true, "delaySeconds": 60 });
+    let patch = json!({
+        "metadata": { "annotations": { "rivven.io/new-defaults": "true", "rivven.io/restored": "p" } },
+        "spec": { "allowedNamespaces": ["team"], "storage": { "rebuild": rebuild } },
+        "status": { "conditions": [{ "type": "TransactionsAtomic", "status": "False" }] },
+    });
+    edit(&mut objects, "RivvenCluster", "x", &patch);
+    let metadata = json!({ "namespace": "default", "name": "p" });
+    objects.push(json!({ "kind": "RivvenConnect", "metadata": metadata, "spec": { "sinks": [{ "name": "s" }] } }));
+    let found = [
+        "x: guests",
+        "x: transactions",
+        "x: delaySeconds",
+        "x: annotations",
+        "p: sinks",
+    ];
+    let found = found.map(|it| format!("default/{it}"));
+    assert_finds(OTHERS, &objects, &found.each_ref().map(String::as_str));
 }
 
 #[test]

@@ -210,9 +210,9 @@ fn the_manual_the_crd_and_the_status_name_the_same_settings_without_effect() {
         .filter_map(|(path, _)| path.strip_prefix("RivvenTopic.spec."));
     assert_eq!(listed, described.map(str::to_owned).collect());
     let literals = FILES["src/topic/ignored.rs"].split('"');
-    // Retention is reported only until the cluster lets the operator enforce it.
-    let reported =
-        literals.filter(|text| text.starts_with("config.") && !text.contains("retention"));
+    // These are reported only until the cluster lets the operator or the proxy enforce them.
+    let is_enforced = |text: &str| text.contains("retention") || text.contains("maxMessageBytes");
+    let reported = literals.filter(|text| text.starts_with("config.") && !is_enforced(text));
     assert_eq!(listed, reported.map(str::to_owned).collect());
 }
 
@@ -221,18 +221,32 @@ fn the_readme_quotes_the_measured_figures_and_a_real_guard() {
     let readme = &FILES["README.md"];
     let measured = &FILES["docs/reference/performance.md"];
     let (_, figures) = readme.split_once("## Figures").unwrap();
-    for (title, column) in [
-        ("| the smallest cluster |", 3),
-        ("| **Ratio within a pair** |", 2),
-        ("| Peak resident memory, MiB |", 5),
-    ] {
-        let row = measured.lines().find(|row| row.starts_with(title)).unwrap();
+    let figure = |(title, column): (&str, usize)| {
+        let row = measured
+            .lines()
+            .rfind(|row| row.starts_with(title))
+            .unwrap();
         let cell = row.split('|').nth(column).unwrap();
-        let figure = cell.split_whitespace().next().unwrap();
-        assert!(
-            figures.contains(&format!("| {figure} |")),
-            "{title} {figure}"
-        );
+        // A ratio has its baseline in parentheses.
+        let mut words = cell.split([' ', '(']).filter(|it| !it.is_empty());
+        words.nth(usize::from(cell.ends_with(" s) "))).unwrap()
+    };
+    for (result, baseline) in [
+        (("| default spec |", 2), ("| default spec |", 3)),
+        (("| 10639 MB |", 3), ("| 10639 MB |", 5)),
+        (("| stream, in order |", 3), ("| stream, in order |", 2)),
+        (("| copy |", 3), ("| copy |", 2)),
+        (
+            ("| the smallest cluster |", 3),
+            ("| Requests for its bare objects |", 2),
+        ),
+        (
+            ("| All Ready with the operator, s |", 2),
+            ("| All ready as bare objects, s |", 2),
+        ),
+    ] {
+        let cells = format!("| {} | {} ", figure(result), figure(baseline));
+        assert!(figures.contains(&cells), "{cells}");
     }
 
     let guard = &blocks(readme, "rust")[0];

@@ -7,7 +7,12 @@ use super::pages::{FILES, manual, spans};
 const INDEX: &str = "docs/README.md";
 const TASK_FOLDERS: [&str; 3] = ["docs/run/", "docs/protect/", "docs/pipelines/"];
 /// The tasks that concern the operator's chart or other tools, and no custom resource.
-const WITHOUT_MANIFEST: [&str; 3] = ["gitops.md", "monitoring.md", "upgrade.md"];
+const WITHOUT_MANIFEST: [&str; 4] = [
+    "gitops.md",
+    "monitoring.md",
+    "upgrade.md",
+    "upgrade-from-0.1.md",
+];
 
 #[test]
 fn the_index_lists_every_page() {

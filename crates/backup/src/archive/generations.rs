@@ -6,6 +6,15 @@
 //!
 //! A rebuild then writes `NUMBER.generation`. It cannot know whether a broker will ever run on its
 //! volume, so later backups add a [`Mark`].
+//!
+//! A rebuild can fail, and leave the old broker in service. So until the rebuilt broker's first backup, either of these
+//! signs marks the rebuild as abandoned, and restores use the old broker's uploads again:
+//!
+//! - A new backup connects to the old broker.
+//! - The old continuous backup still runs five minutes after the rebuild began.
+//!
+//! If the rebuilt broker is backed up within three days after all, restores switch to its records. Nothing is pruned or
+//! merged during those three days.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

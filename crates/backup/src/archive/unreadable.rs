@@ -8,6 +8,24 @@
 //! A backup run repairs an unreadable file at once, and waits in only two cases: records seem to be missing, but
 //! may be in an unreadable file of the journal; or the store forbids deletion, and a file that had recovered from
 //! an earlier failure is unreadable again.
+//!
+//! A file is unreadable if every request for it ends in a server error, a truncated response or an I/O error, while
+//! other files can be read.
+//!
+//! A restore retries all unreadable files in parallel. If they stay unreadable, it fails and offers to skip them. It
+//! does not wait for files that are skipped or already repaired.
+//!
+//! If the broker no longer has the records of an unreadable file, a backup run names the file in `readBack.error`, and
+//! a later run reports the loss once the five minutes are over.
+//!
+//! A file that has a wrong checksum, is missing or is in cold storage counts as damaged at once. A damaged file stays
+//! in the archive as long as a restore point refers to it.
+//!
+//! If eight files are unreadable, or every file that a command tries, the command reports an outage of the store
+//! instead of damage. Refused credentials and timeouts are never treated as damage.
+//!
+//! A backup run reports no loss in such an outage, but tries to save the records of the failing files again, because a
+//! store can lose its old files and still take new ones.
 
 use std::time::Duration;
 

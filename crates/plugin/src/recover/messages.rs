@@ -14,7 +14,7 @@ use crate::text::plain;
 pub const PAGE: &str = "docs/repair/recover.md";
 /// The remedy for a backup whose archive belongs to a cluster that runs.
 pub const OTHER_PATH: &str = "give this backup another destination.url, or delete the other backup first if this cluster replaces that one";
-pub const NOT_PROTECTED: &str = "the cluster remembers no volume yet, so an empty broker could start; that changes when it has a volume, an accepted spec and no pause; without a volume, see docs/repair/recover.md#a-new-cluster-from-the-backup";
+pub const NOT_PROTECTED: &str = "the cluster remembers no volume yet, so an empty broker could start; that changes when it has a volume, an accepted spec and no pause; without a volume, see docs/protect/restore.md#a-new-cluster-from-the-backup";
 
 pub fn plan(view: &View<'_>, steps: &[Step]) -> String {
     let (name, request) = (view.name, view.request);

@@ -135,7 +135,7 @@ async fn the_archive_is_kept_after_its_backup_object_is_deleted() -> Result<()> 
 /// timestamp, header and group offset is restored.
 async fn begins_with_it(place: &Place) -> Result<()> {
     let [delete, manifest, ready, topics, confirm] =
-        &blocks("docs/repair/recover.md", "A new cluster from the backup")?
+        &blocks("docs/protect/restore.md", "A new cluster from the backup")?
             .map(|it| it.replace("main", "orders"));
     place.shell(delete).await?;
     let mut spec = serde_saphyr::from_str::<Value>(manifest)?["spec"].take();

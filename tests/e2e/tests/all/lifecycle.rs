@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service}
 use kube::ResourceExt;
 use kube::api::DeleteParams;
 use kube::runtime::watcher;
-use rivven_e2e::commands::on_call;
+use rivven_e2e::commands::{blocks, on_call};
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::{Phase, RivvenCluster, RivvenTopic};
 use serde_json::json;
@@ -322,14 +322,20 @@ mod long {
         let place = Place::new("heal").await?;
         place.ready_cluster("h").await?;
         // Other tests need the node, so delete only the broker's pod, as Kubernetes would after a node loss.
-        let [find, delete] = on_call("A node is lost")?;
+        let [find] = on_call("A node is lost")?;
         let find = find.replace("rivven-x", "rivven-h");
+        let [declare] = blocks("docs/repair/rebuild.md", "A lost node")?;
+        let taint = declare
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .replace("NODE", "\"$node\"");
         ensure!(
-            !delete.contains(['\n', '#', ';']),
-            "--dry-run must apply to all of {delete}"
+            !taint.contains(['#', ';']),
+            "--dry-run must apply to all of {taint}"
         );
         place
-            .shell(&format!("{find}\n{delete} --dry-run=server"))
+            .shell(&format!("{find}\n{taint} --dry-run=server"))
             .await?;
         let (seen, watch) = phases(&place, "h");
         wait::until("the watch sees Ready", || async {

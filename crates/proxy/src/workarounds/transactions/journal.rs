@@ -2,6 +2,11 @@
 //!
 //! A thread syncs the events that are waiting, and only then applies them. So no reader sees a commit
 //! that a power cut could undo, and a cancelled request cannot leave file and memory different.
+//!
+//! The journal also has the epochs of up to 4,096 producers. Each record of a transaction costs two disk syncs of the
+//! journal, during which other writes to the same topic wait.
+//!
+//! The proxy does not start if the journal has a newer format than the proxy knows.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};

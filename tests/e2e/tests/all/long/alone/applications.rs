@@ -89,9 +89,8 @@ mod with_python_client {
         place
             .shell("kubectl apply -f deploy/samples/logins.yaml")
             .await?;
-        let page = include_str!("../../../../../../docs/run/applications.md");
-        let user_and_topic = manual::blocks(page, "yaml").into_iter().next();
-        apply(&place, user_and_topic.context("the first manifest")?).await?;
+        let [user_and_topic, _] = blocks(PAGE, "Create a login")?;
+        apply(&place, user_and_topic).await?;
         let [source] = blocks(PAGE, "Python")?;
         let (functions, _) = source.split_once(PRODUCE).context("the call of produce")?;
         load_image("manual", &source).await?;

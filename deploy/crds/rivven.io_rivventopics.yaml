@@ -144,9 +144,9 @@ spec:
                   maxMessageBytes:
                     default: 1048576
                     description: >-
-                      Largest record batch in bytes. No effect on Rivven 0.0.22 while it has the
-                      default value. The proxy enforces any other, but a cluster without the annotation
-                      `rivven.io/new-defaults` needs `sidecars.proxyEnforcesMaxMessageBytes`.
+                      Largest record batch in bytes. The proxy enforces any value but the default.
+                      For that, a cluster without the annotation `rivven.io/new-defaults` needs
+                      `sidecars.proxyEnforcesMaxMessageBytes`.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1.0

@@ -10,10 +10,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 spec:
   selector:
     matchLabels:
@@ -39,10 +39,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 spec:
   namespaceSelector:
     any: true
@@ -75,10 +75,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 spec:
   namespaceSelector:
     any: true
@@ -106,10 +106,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 spec:
   groups:
     - name: rivven-clusters

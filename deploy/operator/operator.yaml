@@ -17,10 +17,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 automountServiceAccountToken: false
 ---
 # Source: rivven-operator/templates/rbac.yaml
@@ -32,10 +32,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 rules:
   # patch: finalizers and annotations; the spec is the user's.
   - apiGroups: [rivven.io]
@@ -128,10 +128,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -151,10 +151,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -175,10 +175,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -198,10 +198,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 spec:
   type: ClusterIP
   ipFamilyPolicy: SingleStack
@@ -224,10 +224,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
 spec:
   replicas: 1
   strategy:
@@ -249,8 +249,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: rivven-operator
         app.kubernetes.io/part-of: rivven
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: rivven-operator-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: rivven-operator-0.3.0
         rivven.io/operator: "true"
     spec:
       serviceAccountName: rivven-operator
@@ -264,7 +264,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: localhost/rivven-operator:0.2.0
+          image: localhost/rivven-operator:0.3.0
           imagePullPolicy: IfNotPresent
           env:
             - name: POD_NAME
@@ -292,7 +292,7 @@ spec:
             - name: RESYNC_SECONDS
               value: "300"
             - name: BACKUP_IMAGE
-              value: "localhost/rivven-operator:0.2.0"
+              value: "localhost/rivven-operator:0.3.0"
             - name: ALLOWED
               value: '{"annotations":["*"],"externalAccess":true,"images":["*"],"ingress":true,"issuers":true,"priorityClasses":["*"],"serviceMonitors":true}'
             - name: RUST_LOG
@@ -339,10 +339,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [rivven.io]
@@ -358,10 +358,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [rivven.io]
@@ -377,10 +377,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.2.0
+    helm.sh/chart: rivven-operator-0.3.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [rivven.io]

@@ -122,7 +122,7 @@ impl ExternalAccessSpec {
 
 impl RivvenClusterSpec {
     /// Returns what stands between outside clients and brokers that require no login, unless the spec says who may
-    /// connect without one. The NetworkPolicy does not count, because many network plugins enforce none.
+    /// connect without one. The network policy does not count, because many network plugins enforce none.
     pub fn exposure(&self) -> Option<Exposure> {
         let external = self.external_access.as_ref()?;
         if self.authenticates_clients() || external.without_login {

@@ -183,18 +183,18 @@ impl Triggers {
 
 fn in_batches(changes: broadcast::Receiver<Name>) -> Trigger {
     let batch = async |mut changes: broadcast::Receiver<Name>| {
-        let mut changed = BTreeSet::new();
-        while changed.is_empty() {
+        let mut names = BTreeSet::new();
+        while names.is_empty() {
             match changes.recv().await {
                 Err(broadcast::error::RecvError::Closed) => return None,
                 // The next change of a cluster, or its resync, makes up for a missed one.
-                received => changed.extend(received.ok()),
+                received => names.extend(received.ok()),
             }
         }
         tokio::time::sleep(ACL_DEBOUNCE).await;
-        changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
+        names.extend(std::iter::from_fn(|| changes.try_recv().ok()));
         tokio::time::sleep(ACL_DEBOUNCE).await;
-        Some((futures::stream::iter(changed), changes))
+        Some((futures::stream::iter(names), changes))
     };
     futures::stream::unfold(changes, batch).flatten().boxed()
 }

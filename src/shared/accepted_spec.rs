@@ -43,15 +43,13 @@ pub(crate) fn sidecar_image(caches: &Caches, cluster: ObjectKey<'_>) -> Option<S
 /// that, the brokers serve, and the copy on the ConfigMap counts.
 fn accepted<T: Serialize + DeserializeOwned>(caches: &Caches, cluster: ObjectKey<'_>) -> Option<T> {
     let name = names::stateful_set(cluster.name);
-    match caches.stateful_sets.get(cluster.namespace, &name) {
-        Some(set) => read(set.annotations()),
-        None => {
-            let name = names::config_map(cluster.name);
-            let map = caches.config_maps.get(cluster.namespace, &name)?;
-            let is_replaced = map.annotations().has(annotations::REPLACED);
-            is_replaced.then(|| read(map.annotations()))?
-        }
+    if let Some(set) = caches.stateful_sets.get(cluster.namespace, &name) {
+        return read(set.annotations());
     }
+    let name = names::config_map(cluster.name);
+    let map = caches.config_maps.get(cluster.namespace, &name)?;
+    let is_replaced = map.annotations().has(annotations::REPLACED);
+    is_replaced.then(|| read(map.annotations()))?
 }
 
 /// Returns true if a status without `refusedGeneration` reports that the spec was refused, and nobody has edited it since.

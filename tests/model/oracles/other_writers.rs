@@ -274,7 +274,7 @@ async fn no_writer_changes_a_cluster_in_any_state() {
         State::Stored(NEW_CLUSTER),
         State::Stored("f5a8e16f-restored-and-halted"),
     ];
-    let histories = 0..depth::size(0, 4, 16) as u64;
+    let histories = 0..depth::size(0_u64, 4, 16);
     states.extend(histories.map(|nth| State::History(seed(1).wrapping_add(nth))));
     let always = [State::LostClaim, State::Stored(OLDER_CLUSTER)];
     for state in always.into_iter().chain(few(1, states)) {

@@ -46,7 +46,9 @@ fn install(prepare: impl FnOnce(&World)) -> Site {
         is_job.then(|| Behaviour::EndsWith(0, saved.to_string()))
     });
     prepare(&site.world);
-    manifests().into_iter().for_each(|it| site.world.apply(it));
+    for manifest in manifests() {
+        site.world.apply(manifest);
+    }
     site
 }
 

@@ -93,7 +93,7 @@ async fn a_restore_begins_once_its_sink_is_stopped_and_then_no_longer_waits() {
 
         let running = world.get(CONNECTS, "p")["spec"].take();
         world.edit(CONNECTS, "p", |it| {
-            *it.pointer_mut(field).unwrap() = stopped
+            *it.pointer_mut(field).unwrap() = stopped;
         });
         until(&world, "a Job", |_| made(&world) == 1).await;
         world.edit(CONNECTS, "p", |it| it["spec"] = running);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rivven_broker_client::access::{Direction, Right};
 use rivven_fsm::cluster::canary::is_reserved;
+use serde_json::json;
 
 use super::fixture::Fixture;
 use super::upgrade::Upgrade;
@@ -84,4 +85,23 @@ async fn a_running_rebuild_is_finished_and_the_records_of_a_restored_cluster_do_
     world.fleet.publish("orders", 0, 50, None);
     let_records_expire(&world, 30).await;
     assert_eq!(world.fleet.stored("orders", 0), 50);
+}
+
+/// The cluster has lost its volume and started empty, so its canary has a new name. The namespace `team` has limits.
+#[tokio::test(start_paused = true)]
+async fn a_renamed_canary_and_the_limits_of_a_guest_outlive_a_tool_that_removes_annotations() {
+    let upgrade = Upgrade::of("0.3.0-started-empty").await;
+    upgrade.replace_manifests().await;
+    let world = &upgrade.world;
+    restart_broker(world).await;
+    upgrade.settle().await;
+
+    assert_eq!(status(world)["confirmations"], json!([]));
+    assert_app_can_write(&upgrade);
+    let (policy, _) = world.fleet.proxy().policy(&world.sim).unwrap();
+    let guest = &policy.guests["team"];
+    assert_eq!(
+        (guest.partitions, guest.storage_bytes),
+        (Some(5), Some(1 << 30))
+    );
 }

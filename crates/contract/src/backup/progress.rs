@@ -3,7 +3,9 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::{LossTimes, Missed, Owner, in_milliseconds};
+use super::missed::Missed;
+use super::owner::Owner;
+use super::times::{LossTimes, in_milliseconds};
 
 /// The response of a backup or restore.
 #[derive(Serialize, Deserialize)]

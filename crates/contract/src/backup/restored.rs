@@ -3,7 +3,8 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::{Missed, in_milliseconds};
+use super::missed::Missed;
+use super::times::in_milliseconds;
 
 /// The result of a restore onto a new volume.
 #[derive(Default, Serialize, Deserialize)]

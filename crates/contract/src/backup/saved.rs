@@ -3,7 +3,10 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::{LossTimes, Missed, Owner, ReadBack, in_milliseconds};
+use super::missed::Missed;
+use super::owner::Owner;
+use super::read_back::ReadBack;
+use super::times::{LossTimes, in_milliseconds};
 
 /// The result of a successful run.
 #[derive(Default, Serialize, Deserialize)]

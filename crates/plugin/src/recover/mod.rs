@@ -114,7 +114,7 @@ async fn check<'a>(
     server: &Server,
     name: &'a str,
     request: &'a Request,
-) -> Result<(View<'a>, Vec<Step>)> {
+) -> Result<(Box<View<'a>>, Vec<Step>)> {
     const UNCHANGED: &str = "nothing was changed";
     let view = View::read(server, name, request).await.context(UNCHANGED)?;
     let steps = recovery::plan(request, &view.seen)

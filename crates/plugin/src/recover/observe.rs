@@ -41,7 +41,22 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    pub async fn read(server: &Server, name: &'a str, request: &'a Request) -> Result<Self, Error> {
+    /// Typed objects are large, so they stay out of the callers' futures.
+    pub async fn read(
+        server: &Server,
+        name: &'a str,
+        request: &'a Request,
+    ) -> Result<Box<Self>, Error> {
+        Ok(Box::new(
+            Box::pin(Self::read_objects(server, name, request)).await?,
+        ))
+    }
+
+    async fn read_objects(
+        server: &Server,
+        name: &'a str,
+        request: &'a Request,
+    ) -> Result<Self, Error> {
         // In this order, nothing that was absent can be created by what is read after it.
         let cluster = server.read_cluster(name).await?;
         let stateful_set = server.read(&names::stateful_set(name)).await?;

@@ -23,7 +23,11 @@ use crate::server::{Error, Server};
 use crate::text::{plain, say};
 
 /// The record is deleted last, because the same command would begin a second rebuild without it.
-pub async fn report(server: &Server, mut view: View<'_>, mut command: Command) -> Result<ExitCode> {
+pub async fn report(
+    server: &Server,
+    mut view: Box<View<'_>>,
+    mut command: Command,
+) -> Result<ExitCode> {
     let (name, began) = (view.name, Instant::now());
     say("Waiting for the topics and the backups.")?;
     let mut topics = topics_of(server, name).await;
@@ -66,7 +70,7 @@ pub async fn report(server: &Server, mut view: View<'_>, mut command: Command) -
 }
 
 /// Leaves a record that somebody else has written meanwhile.
-async fn delete_record(server: &Server, mut view: View<'_>) -> Result<()> {
+async fn delete_record(server: &Server, mut view: Box<View<'_>>) -> Result<()> {
     let Some(record) = view.seen.record.clone().filter(|it| it.switched) else {
         return Ok(());
     };

@@ -108,7 +108,7 @@ async fn the_list_begins_before_a_loss_only_until_a_recovery_has_ended_it() {
         (None, Some("2020-01-01T01:30:00Z"), Some(SECOND)),
     ] {
         let canary = json!({ "cluster": uid, "created": true, "lostAt": lost_at });
-        let rebuild = json!({ "cluster": uid, "rebuiltAt": rebuilt_at });
+        let rebuild = json!({ "cluster": uid, "stage": "Protected", "rebuiltAt": rebuilt_at });
         for (key, value) in [
             ("rivven.io/canary", canary),
             ("rivven.io/rebuild-state", rebuild),

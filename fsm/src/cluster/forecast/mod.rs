@@ -24,6 +24,7 @@ const MAX_WAITS: usize = 4;
 const LONG_WAIT: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "most events are steps")]
 pub enum Event {
     Step(Step),
     /// A step that applies an object which does not exist yet.
@@ -205,7 +206,8 @@ fn settle(observed: &mut Observation, revision: &str) {
     let mut revision = revision.to_owned();
     let set = observed.objects.stateful_set.as_mut().map(|set| {
         // A new pod of any other revision would be restarted again and again.
-        revision = set.update_revision.get_or_insert(revision.clone()).clone();
+        let known = set.update_revision.get_or_insert(revision.clone());
+        revision.clone_from(known);
         (if set.deleting { 0 } else { set.replicas }, set.claim_bytes)
     });
     if observed

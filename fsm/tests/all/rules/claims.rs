@@ -248,20 +248,20 @@ fn creation(state: Recorded) -> Step {
     }
 }
 
-fn probed(topic: Topic) -> Option<Probe> {
-    Some(Probe {
+fn probed(topic: Topic) -> Probe {
+    Probe {
         container: text(),
         started_at: now(),
         topic,
         refusal: None,
-    })
+    }
 }
 
 #[test]
 fn only_a_pause_or_a_loss_delays_the_canary() {
     for_all(|[has_other_step, is_paused, is_lost]| {
         let mut case = Case::released(State::Well);
-        case.seen.recovery.canary.probe = probed(Topic::Missing);
+        case.seen.recovery.canary.probe = Some(probed(Topic::Missing));
         case.seen.spec.paused = is_paused;
         if has_other_step {
             let service = (Object::ExternalService(0), Presence::Missing);
@@ -286,7 +286,7 @@ fn an_earlier_volume_of_the_cluster_is_a_loss_unless_a_recovery_has_chosen_it() 
         let mut case = Case::released(State::Well);
         let canary = &mut case.seen.recovery.canary;
         canary.recorded = Recorded::of_new_volume(now());
-        (canary.recorded.created, canary.probe) = (true, probed(Topic::Missing));
+        (canary.recorded.created, canary.probe) = (true, Some(probed(Topic::Missing)));
         (canary.other_topic, canary.earlier_suffix) = (Some(text()), is_own.then(String::new));
         canary.is_recovery_requested = is_recovered;
         let decision = case.decide();
@@ -303,7 +303,7 @@ fn an_earlier_volume_of_the_cluster_is_a_loss_unless_a_recovery_has_chosen_it() 
 fn only_its_own_id_confirms_that_the_canary_is_gone() {
     let mut case = Case::released(State::Well);
     let canary = &mut case.seen.recovery.canary;
-    (canary.recorded.created, canary.probe) = (true, probed(Topic::Missing));
+    (canary.recorded.created, canary.probe) = (true, Some(probed(Topic::Missing)));
     canary.recorded = canary.state();
     let decision = case.decide();
     let id = &decision.status().unconfirmed()[0]

@@ -7,6 +7,9 @@
 //!   that snapshot and its end, but not its row 1, which is in another partition.
 //! - `shop.emptied` was truncated by change 5.
 //! - `shop.keyless` has one change without a key.
+//!
+//! The worker of 0.3.0 wrote `0.3.0-search.json`. Its table `shop.t` has the rows 1 and 3 of the database `own`, and the
+//! row 2 of another.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +18,11 @@ use serde_json::{Value, json};
 
 use super::Servers;
 use super::snapshots::{insert, marked, truncate};
+use super::whole_tables::replacing;
 
-async fn upload(servers: &Servers) {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/0.2.0-search.json");
-    let fixture = std::fs::read(path).unwrap();
+async fn upload(servers: &Servers, release: &str) {
+    let folder = env!("CARGO_MANIFEST_DIR");
+    let fixture = std::fs::read(format!("{folder}/tests/data/{release}-search.json")).unwrap();
     let indices: BTreeMap<String, BTreeMap<String, Value>> =
         serde_json::from_slice(&fixture).unwrap();
     for (index, documents) in indices {
@@ -33,7 +37,7 @@ async fn upload(servers: &Servers) {
 #[tokio::test]
 async fn stored_notes_finish_a_snapshot_and_decide_what_later_changes_do() {
     let servers = Servers::with_stand_in().await;
-    upload(&servers).await;
+    upload(&servers, "0.2.0").await;
     assert_eq!(servers.ids("stored-copied").await, "1234");
 
     servers.broker.create("stored", 2).await;
@@ -53,4 +57,18 @@ async fn stored_notes_finish_a_snapshot_and_decide_what_later_changes_do() {
     assert_eq!(servers.ids("stored-emptied").await, "2");
     // The truncate of a table without a key is a document of its own.
     assert_eq!(servers.documents("stored-keyless").await.len(), 2);
+}
+
+#[tokio::test]
+async fn a_snapshot_replaces_only_the_stored_documents_of_its_own_database() {
+    let servers = Servers::with_stand_in().await;
+    upload(&servers, "0.3.0").await;
+    assert_eq!(servers.ids("stamped").await, "123");
+    let snapshot = vec![replacing(insert("shop.t", 3, 10), 10)];
+    servers.publish("stamped", 0, snapshot).await;
+    let _worker = servers.deliver(&servers.sink("stamped", "stamped")).await;
+    eventually("the replacement", async || {
+        servers.ids("stamped").await == "23"
+    })
+    .await;
 }

@@ -27,7 +27,7 @@ fn from(database: &str, record: BatchRecord) -> BatchRecord {
 }
 
 /// Makes the record the end of the snapshot that began with the change `begin`.
-fn replacing(record: BatchRecord, begin: u64) -> BatchRecord {
+pub(super) fn replacing(record: BatchRecord, begin: u64) -> BatchRecord {
     let is_keyed = record.key.is_some();
     edit(marked(from("own", record), begin), |it| {
         let copy = &mut it["metadata"]["copy"];

@@ -44,7 +44,11 @@ async fn continues(installation: Installation, has_types: bool) {
 
 #[tokio::test]
 async fn a_postgres_source_continues_at_a_stored_checkpoint() {
-    for (name, has_types) in [("f5a8e16f-postgres", false), ("0.2.0-postgres", true)] {
+    for (name, has_types) in [
+        ("f5a8e16f-postgres", false),
+        ("0.2.0-postgres", true),
+        ("0.3.0-postgres", true),
+    ] {
         continues(Installation::on_postgres(name, "").await, has_types).await;
     }
 }
@@ -127,6 +131,32 @@ async fn a_table_whose_baseline_lacks_old_rows_is_stale_until_it_logs_them() {
     let remedy = "ALTER TABLE items REPLICA IDENTITY FULL";
     installation.database.sql(remedy).await;
     installation.assert_copies(&["items"]).await;
+}
+
+const EXCLUDED: &str = "CREATE TABLE secrets (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
+    CREATE TABLE old_secrets PARTITION OF secrets DEFAULT; INSERT INTO secrets VALUES (1, 'private')";
+
+/// The source excludes `secrets`. Once its partition is detached, only the checkpoint says where the rows are from.
+#[tokio::test]
+async fn a_table_that_a_checkpoint_lists_as_an_excluded_partition_stays_out() {
+    let installation = Installation::on_postgres("0.3.0-postgres-excluded", EXCLUDED).await;
+    let database = &installation.database;
+    database
+        .sql("ALTER TABLE secrets DETACH PARTITION old_secrets; ALTER PUBLICATION shop ADD TABLE old_secrets")
+        .await;
+    database
+        .sql("INSERT INTO old_secrets VALUES (2, 'private'); INSERT INTO orders VALUES (3, 'new')")
+        .await;
+    let mut source = database.source(&[], &[]);
+    source["config"]["exclude_tables"] = json!(["secrets"]);
+    let _worker = installation.start(&source);
+    let events = until("the new order", async || {
+        let events = json!(installation.new_events().await).to_string();
+        events.contains("public.orders").then_some(events)
+    })
+    .await;
+    assert!(!events.contains("private"), "{events}");
+    installation.assert_copies(&[]).await;
 }
 
 /// The copy of `notes` was waiting for a lock. The checkpoint lists it in `requested`.

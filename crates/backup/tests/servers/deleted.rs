@@ -110,7 +110,10 @@ async fn a_restore_into_a_broker_counts_the_records_that_the_broker_had_deleted(
         broker.address
     );
     for options in ["--dry-run", ""] {
-        let result = site.read(&format!("{restore} {options}")).await.json();
+        let result = site
+            .read(&format!("{restore} --format json {options}"))
+            .await
+            .json();
         let copy = &result["topics"]["copy"];
         assert!(copy["written"] == 6 && copy["deleted"] == 4, "{copy}");
     }

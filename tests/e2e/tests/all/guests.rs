@@ -188,9 +188,10 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
     );
     first.prints(&rewind, "scale rivvenconnect p").await?;
 
-    // Ten seconds' allowance, for which the next record waits.
+    // Ten seconds' allowance, for which the next record waits. One command sends both, because a second forwarder can
+    // take longer than that to start. The pause in its input ends the first batch.
     second
-        .shell("head -c 655360 /dev/zero | tr '\\0' x | kubectl rivven produce billing.invoices; echo x | kubectl rivven produce billing.invoices")
+        .shell("{ head -c 655360 /dev/zero | tr '\\0' x; echo; sleep 1; echo x; } | kubectl rivven produce billing.invoices")
         .await?;
     let metrics = owner.http("pod/rivven-shared-0", 9090, "/metrics").await?;
     let delay = format!(

@@ -70,11 +70,11 @@ fn guests_transactions_restores_and_a_short_delay_are_found() {
     let metadata = json!({ "namespace": "default", "name": "p" });
     objects.push(json!({ "kind": "RivvenConnect", "metadata": metadata, "spec": { "sinks": [{ "name": "s" }] } }));
     let found = [
+        "p: sinks",
+        "x: annotations",
+        "x: delaySeconds",
         "x: guests",
         "x: transactions",
-        "x: delaySeconds",
-        "x: annotations",
-        "p: sinks",
     ];
     let found = found.map(|it| format!("default/{it}"));
     assert_finds(OTHERS, &objects, &found.each_ref().map(String::as_str));

@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Utc};
 use futures::{StreamExt, TryStreamExt, stream};
+use rivven_contract::backup::Missed as Summary;
 
-use super::Summary;
 use super::offsets::{Missed, summarize};
 use crate::archive::files::{Archive, intact};
 use crate::archive::skipped::Skipped;

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use chrono::DateTime;
 use futures::StreamExt;
+use futures::future::join_all;
 use rivven_contract::backup::ReadBack;
 
 use super::create::{self, Options, Outcome};
@@ -33,6 +34,8 @@ use crate::maintain::read_back;
 
 /// No file of records is this large, so the broker has other records at these offsets.
 const LARGEST_REPLACEMENT: usize = 32 << 20;
+/// So many files are tried at a time in an outage, because each read takes seconds to fail.
+const PROBES: usize = 32;
 
 /// What has become of the files that were found damaged, besides those that were reported.
 #[derive(Default)]
@@ -141,29 +144,35 @@ async fn repair(
 async fn replace_in_outage(
     connect: impl AsyncFn() -> Result<Broker>,
     level: u32,
-    Outcome {
-        archive, created, ..
-    }: &Outcome,
+    outcome: &Outcome,
     marks: &mut Marks,
     copied: &mut BTreeSet<String>,
 ) -> Result<()> {
-    let paths = archive.files_in_outage().await;
-    if paths.is_empty() {
+    let (archive, harm) = (&outcome.archive, Harm::Unreadable);
+    let failed = archive.files_in_outage().await;
+    if failed.is_empty() {
         return Ok(());
     }
-    archive.get(&point_path(&created.point)).await?;
+    archive.get(&point_path(&outcome.created.point)).await?;
     let broker = &mut connect().await?;
-    for path in paths {
-        if let Some((of, epoch, file)) = parse_full_path(&path)
-            && archive.get(&path).await.is_err()
-            && replace(broker, archive, level, (of, epoch, &file)).await?
-        {
-            eprintln!(
-                "{path} {}, and its records were saved again",
-                Harm::Unreadable
-            );
-            marks.add(archive, &path, Mark::Replaced).await?;
-            copied.insert(path);
+    // The check ends after a few failures. Once a copy has worked, one byte of each other file shows which fail too.
+    let others = outcome.manifest.paths().filter(|it| !failed.contains(it));
+    let others: Vec<_> = others.collect();
+    for (paths, range) in [(failed, None), (others, Some(0..1))] {
+        let fails = async |path: &String| archive.get_range(path, range.clone()).await.is_err();
+        for paths in paths.chunks(PROBES) {
+            for (path, fails) in paths.iter().zip(join_all(paths.iter().map(fails)).await) {
+                if let Some((of, epoch, file)) = parse_full_path(path).filter(|_| fails)
+                    && replace(broker, archive, level, (of, epoch, &file)).await?
+                {
+                    eprintln!("{path} {harm}, and its records were saved again");
+                    marks.add(archive, path, Mark::Replaced).await?;
+                    copied.insert(path.clone());
+                }
+            }
+        }
+        if copied.is_empty() {
+            break;
         }
     }
     Ok(())

@@ -216,8 +216,8 @@ async fn an_outage_of_all_records_and_refused_credentials_are_no_damage() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_all_fail_are_saved_again_if_new_ones_can_be_read() {
-    // Two files, more than make an outage, and two of which the broker lacks one.
-    join_all([(2, 0), (10, 0), (2, 1)].map(async |(count, expired)| {
+    // Two files, more than a check reads before it gives up, and two of which the broker lacks one.
+    join_all([(2, 0), (50, 0), (2, 1)].map(async |(count, expired)| {
         let (site, bucket) = Site::with_bucket().await;
         let broker = Released::with(&[("orders", vec![records(0..3); count])]).await;
         site.create(&broker, "").await;

@@ -431,14 +431,21 @@ fn the_dockerfile_names_the_pinned_compiler() {
     );
 }
 
+/// `cargo package` finds a crate's dependencies in the workspace only if they can be published.
 #[test]
-fn no_crate_can_be_published() {
+fn only_the_shipped_crates_can_be_published() {
     let arguments = "metadata --quiet --no-deps --format-version 1".split(' ');
     let metadata = printed(Command::new("cargo").current_dir(root()).args(arguments));
     let metadata: Value = serde_json::from_str(&metadata).unwrap();
     for package in metadata["packages"].as_array().unwrap() {
         // Cargo reports `publish = false` as an empty list of registries.
         let registries = package["publish"].as_array();
-        assert!(registries.is_some_and(Vec::is_empty), "{}", package["name"]);
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let manifest = manifest.strip_prefix(root()).unwrap();
+        let is_shipped = ["Cargo.toml", "fsm", "crates"]
+            .iter()
+            .any(|it| manifest.starts_with(it));
+        let can_be_published = !registries.is_some_and(Vec::is_empty);
+        assert_eq!(can_be_published, is_shipped, "{}", package["name"]);
     }
 }

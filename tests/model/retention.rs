@@ -8,7 +8,7 @@ use crate::support::{
     CLUSTERS, EVENTS, TOPICS, World, assert_condition, assert_message, assert_reason, change,
     changed, cluster, status, text, topic, topic_of_x,
 };
-use rivven_sim::Sim;
+use rivven_sim::{Fault, Sim};
 use serde_json::{Value, json};
 
 const HOUR: i64 = 3_600_000;
@@ -237,6 +237,44 @@ async fn with_all_topics_a_removed_guest_keeps_its_last_limits_whatever_it_edits
             pass(&world, minutes).await;
             assert_eq!(world.fleet.read("orders", 0).0.len(), left, "{is_deleted}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limits_of_a_removed_guest_are_kept_despite_a_crash_or_a_refused_write() {
+    const KEPT: &str = "/metadata/annotations/rivven.io~1kept-topics";
+    for crash_after_write in [Some(1), Some(2), Some(3), None] {
+        let mut world = World::<Fleet>::started();
+        world.apply(
+            json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "team" } }),
+        );
+        world.apply(cluster(&json!({
+            "replicas": 1, "version": "0.0.22", "allowedNamespaces": ["team"], "storage": { "deleteExpired": "AllTopics" },
+        })));
+        let mut orders = orders(HOUR);
+        orders["metadata"]["namespace"] = json!("team");
+        orders["spec"]["clusterRef"]["namespace"] = json!("default");
+        world.apply_and_settle(orders).await;
+        world.stop();
+        change(&world, &json!({ "allowedNamespaces": [] }));
+        world.start(|session| {
+            if let Some(nth) = crash_after_write {
+                session.on_write(nth, Fault::CutAfter);
+            }
+        });
+        if crash_after_write.is_none() {
+            world
+                .sim
+                .refuse(|it| it.pointer(KEPT).map(|_| "denied".to_owned()));
+        }
+        world.pass(30).await;
+        world.sim.refuse(|_| None);
+        world.restart();
+        world.settle().await.unwrap();
+        assert!(
+            world.each(CLUSTERS, KEPT)[0].is_string(),
+            "{crash_after_write:?}"
+        );
     }
 }
 

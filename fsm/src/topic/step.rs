@@ -95,6 +95,8 @@ impl ReconcileStep for Step {
                 self,
                 Self::Claim { .. } | Self::HandOver { .. } | Self::RemoveFinalizer { .. }
             ),
+            // It is decided only until the status reports the removal of the namespace.
+            precedes_status: *self == Self::KeepLimits,
             removes_finalizer: self.releases(),
             reports_success: !self.is_told_by_the_phase(),
             ..StepPolicy::named(self)

@@ -263,7 +263,7 @@ mod tests {
                     stall_cause: None,
                 };
                 let mut report = Report::default();
-                report.status = State::Running;
+                report.health.status = State::Running;
                 report.log_offset = Some(LogOffset::new("", probe * step));
                 warning = history
                     .evaluate(Ok(found), report, Order::Partition)

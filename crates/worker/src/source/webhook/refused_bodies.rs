@@ -67,7 +67,7 @@ mod tests {
         refused.note(Outcome::NotGzip, &status);
         for (minutes, warnings) in [(59, 1), (60, 0)] {
             refused.expire_at(Instant::now() + Duration::from_mins(minutes), &status);
-            assert_eq!(status.lock().warnings.len(), warnings);
+            assert_eq!(status.lock().health.warnings.len(), warnings);
         }
     }
 }

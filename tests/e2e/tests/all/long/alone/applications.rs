@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use rivven_e2e::commands::{blocks, script};
 use rivven_e2e::{Place, operator, wait};
-use rivven_test_support::manual;
 use rivven_test_support::process::program;
 use serde_json::{Value, json};
 

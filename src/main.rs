@@ -24,7 +24,6 @@ use rivven_operator::process::metrics::{CallOutcome, Metrics};
 use rivven_operator::process::shutdown::{self, DRAIN, GRACE, Stop};
 use rivven_operator::process::untouched::untouched;
 use rivven_operator::process::{client, logging, panics, probe, server};
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 use tracing::{error, info};
 
@@ -61,15 +60,6 @@ fn main() -> ExitCode {
             eprintln!("rivven-operator: {error}");
             ExitCode::FAILURE
         }
-    }
-}
-
-/// The operator keeps connections to every broker, and some container runtimes allow 1,024 files.
-fn raise_file_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        eprintln!("rivven-operator: cannot raise the limit of open files: {error}");
     }
 }
 
@@ -113,7 +103,6 @@ async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
 
 /// Signals, probes and the Lease get a thread of their own, so that no reconcile can delay them.
 fn run_supervised(runtime: &Runtime, line: &CommandLine) -> Result<(), Failure> {
-    raise_file_limit();
     let supervisor = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -124,6 +113,7 @@ fn run_supervised(runtime: &Runtime, line: &CommandLine) -> Result<(), Failure> 
 async fn run(line: &CommandLine, supervisor: &Runtime) -> Result<(), Failure> {
     let args = &line.cli.run;
     logging::init(args.log_format)?;
+    rivven_listener::raise_file_limit();
     panics::exit_unless_caught();
     let signals = async { Stop::on_signals().inspect(|stop| shutdown::enforce(stop, GRACE)) };
     let stop = supervisor.spawn(signals).await??;

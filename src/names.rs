@@ -1,9 +1,8 @@
-//! Names, labels and ports, in one place. The operator itself reaches annotations through
-//! `crate::annotations`; their keys are here for other programs.
+//! Names, labels and ports, in one place. Annotations are in `crate::annotations`.
 
 use std::collections::BTreeMap;
 
-use crate::annotations;
+use crate::annotations::RESTARTED_AT;
 
 /// Prefix of the operator's labels and annotations.
 pub const PREFIX: &str = "rivven.io/";
@@ -17,18 +16,8 @@ pub const REHEARSAL_OF: &str = "rivven.io/rehearsal-of";
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "rivven-operator");
 /// Label and value of the operator's pods, which the brokers' network policy admits.
 pub const OPERATOR: (&str, &str) = ("rivven.io/operator", "true");
-/// Annotation of the StatefulSet: the spec that is in force, as JSON.
-pub const ACCEPTED_SPEC: &str = annotations::ACCEPTED_SPEC.key;
-/// Annotation of a cluster: changing its value triggers a rolling restart.
-pub const RESTARTED_AT: &str = annotations::RESTARTED_AT.key;
 /// Finalizer of every kind.
 pub const FINALIZER: &str = "rivven.io/finalizer";
-/// Annotation of a cluster: its own uid, set once its brokers have formed a cluster.
-pub const FORMED: &str = annotations::FORMED.key;
-/// Annotation of a topic: the uid of the cluster on which this object created or adopted its topic.
-pub const TOPIC_MARK: &str = annotations::TOPIC_MARK.key;
-/// Annotation of a topic: allows it to adopt a topic that it did not create.
-pub const ADOPT_TOPIC: &str = annotations::ADOPT_TOPIC.key;
 /// Key of a Secret with users: the file that brokers read.
 pub const USERS_KEY: &str = "users.yaml";
 /// Key of the operator's username in the users Secret and in `rivven-{name}-auth`, named as in
@@ -95,9 +84,6 @@ pub(crate) const ACCESS_KEY: &str = "access.json";
 pub const CONNECT: &str = "rivven.io/connect";
 /// Label: the number of a worker.
 pub const WORKER: &str = "rivven.io/worker";
-/// Annotation of a cluster's ConfigMap: third-party changes to the StatefulSet, kept as JSON while
-/// it is recreated.
-pub const REPLACED: &str = annotations::REPLACED.key;
 /// Key in a worker's Secret: the salt for the hash of the variables. Not a variable itself.
 pub(crate) const SALT_KEY: &str = "salt";
 
@@ -122,6 +108,17 @@ pub const API_PORT: u16 = 9090;
 pub const PROGRESS_PORT: u16 = 9191;
 /// The tunnel of an Istio ambient mesh.
 pub(crate) const ISTIO_TUNNEL_PORT: u16 = 15008;
+
+/// Whether a text has only the characters of a DNS label, and no `-` at either end.
+pub fn is_dns_label(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    !text.is_empty() && text.chars().all(is_allowed) && text.trim_matches('-') == text
+}
+
+/// Whether a Kubernetes object can have this name.
+pub fn is_valid(name: &str) -> bool {
+    name.len() <= 253 && name.split('.').all(is_dns_label)
+}
 
 /// StatefulSet, and the prefix of the cluster's other names.
 pub fn stateful_set(cluster: &str) -> String {

@@ -1,4 +1,4 @@
-//! The typed phase and the transition tables.
+//! The typed phase and the transition tables. The conditions are the contract; the phase summarizes them.
 //!
 //! The tables drive the operator at run time, and the diagrams in `docs/reference/phases.md` are
 //! generated from them.
@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An object's place in its lifecycle. The conditions are the contract; the phase summarizes them.
+/// The lifecycle phase of the object.
 #[derive(
     Clone,
     Copy,
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
     Hash,
     Serialize,
     Deserialize,
+    schemars::JsonSchema,
     strum::IntoStaticStr,
     strum::Display,
 )]

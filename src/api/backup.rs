@@ -6,16 +6,18 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
+use rivven_fsm::Phase;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::common::{ClusterRef, Confirmation, Phase, defaults, is_false};
+use super::common::{ClusterRef, Confirmation, defaults, is_false};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::{Scheduling, SecurityContextSpec};
 use super::status_fields::status;
 
 /// Backups of the records of a RivvenCluster.
+#[serde_with::skip_serializing_none]
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
@@ -46,7 +48,6 @@ pub struct RivvenBackupSpec {
     /// The cluster whose records are saved, in the same namespace. Cannot change.
     pub cluster_ref: LocalClusterRef,
     /// When backups run, as a cron expression of five fields. The first backup runs at once. Default: one backup only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 100))]
     pub schedule: Option<String>,
     /// Time zone of the schedule, such as `Europe/Berlin`.
@@ -55,7 +56,6 @@ pub struct RivvenBackupSpec {
     pub time_zone: String,
     /// Also save new records every few seconds. Needs a `schedule`, because the scheduled runs merge the small files
     /// that these uploads create.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuous: Option<Continuous>,
     /// Start no more backups. A running backup continues.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -79,11 +79,9 @@ pub struct RivvenBackupSpec {
     pub read_back_mib_per_day: Option<u32>,
     /// Service account of the pods, for cloud workload identity. The Kubernetes token is not mounted. Cloud identity
     /// tokens are mounted if a webhook injects them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
     /// CPU and memory of a backup. Default: requests of 100m and 64Mi, and a limit of 128Mi.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// User and group of the pods.
     #[serde(default)]
@@ -93,7 +91,6 @@ pub struct RivvenBackupSpec {
     pub inherited_metadata: InheritedMetadata,
     /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
     /// `allowed.podTemplate` in the operator's chart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
     /// Where the pods run.
     #[serde(flatten)]
@@ -137,6 +134,7 @@ pub struct TopicChoice {
 }
 
 /// Where records are saved.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -150,11 +148,9 @@ pub struct Destination {
     #[schemars(length(min = 1, max = 1024))]
     pub url: String,
     /// Secret whose keys are environment variables, such as `AWS_ACCESS_KEY_ID`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
     /// Volume claim that holds the folder of a `file://` archive.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: Option<String>,
     /// Get credentials from the cloud's metadata server, as with GKE Workload Identity.
@@ -163,6 +159,7 @@ pub struct Destination {
 }
 
 /// A backup to initialize a new cluster from.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreFrom {
@@ -170,11 +167,9 @@ pub struct RestoreFrom {
     pub source: Destination,
     /// The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest
     /// saved records, unless the archive has an unconfirmed loss.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,
     /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Cannot be combined with `point`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub until: Option<String>,
     /// Which topics are restored. Default: all.
@@ -182,7 +177,6 @@ pub struct RestoreFrom {
     pub topics: TopicChoice,
     /// Service account of the restore Job, for cloud workload identity. The Kubernetes token is not mounted. Cloud
     /// identity tokens are mounted if a webhook injects them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
     /// Labels and annotations of the restore Job and its pods, in addition to those of the cluster.
@@ -190,7 +184,6 @@ pub struct RestoreFrom {
     pub inherited_metadata: InheritedMetadata,
     /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
     /// `allowed.podTemplate` in the operator's chart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
 }
 
@@ -273,15 +266,14 @@ pub enum RebuildMode {
 
 /// Which restore points are kept. A restore point stays if `keepLast` or `keepDays` keeps it. After each backup, the
 /// other restore points are deleted, with the records that no remaining restore point needs.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
     /// Keep this many of the newest restore points.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000))]
     pub keep_last: Option<u32>,
     /// Keep restore points for this many days.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub keep_days: Option<u32>,
 }
@@ -292,17 +284,16 @@ defaults! {
 }
 
 /// The cluster to which an archive belongs.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveOwner {
     /// The owner's ID, which you must give to take the archive over.
     pub uid: String,
     /// The owner, as `NAMESPACE/NAME`. Absent in one case: this cluster was rebuilt, its rebuilt volume owns the
     /// archive, and the broker has since returned to the old volume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// The time (RFC 3339) of the archive's newest state. If the owner is still backing up, this value can be out of
     /// date by five minutes or by one run of this backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
 

@@ -24,6 +24,7 @@ pub use super::common::PullPolicy;
 pub use super::pods::SecurityContextSpec;
 
 /// A cluster of Rivven brokers.
+#[serde_with::skip_serializing_none]
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
@@ -78,7 +79,6 @@ pub struct RivvenClusterSpec {
     )]
     pub image: String,
     /// When the image is pulled. Default: the Kubernetes default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
     /// Secrets for the registry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -90,13 +90,10 @@ pub struct RivvenClusterSpec {
     /// A backup to restore to the volume before the first broker starts. Applies only while the
     /// cluster has neither brokers nor volumes, and never overwrites records. Only for Rivven
     /// 0.0.22.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,
     /// CPU and memory of each broker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// The containers that run beside a released broker (0.0.22).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecars: Option<Sidecars>,
     /// Configuration of the brokers.
     #[serde(default)]
@@ -117,14 +114,11 @@ pub struct RivvenClusterSpec {
     pub inherited_metadata: InheritedMetadata,
     /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
     /// `allowed.podTemplate` in the operator's chart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
     /// The disruption budget of the brokers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_disruption_budget: Option<DisruptionBudget>,
     /// Affinity of the brokers' pods. Without `podAntiAffinity`, brokers prefer different hosts and
     /// zones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     /// How brokers are spread over zones and hosts. A constraint without `labelSelector` selects the brokers of this
     /// cluster.
@@ -141,7 +135,6 @@ pub struct RivvenClusterSpec {
     #[schemars(extend("maxProperties" = 32))]
     pub node_selector: BTreeMap<String, String>,
     /// Priority class of the brokers' pods.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
@@ -156,7 +149,6 @@ pub struct RivvenClusterSpec {
     #[schemars(extend("maxProperties" = 64))]
     pub pod_labels: BTreeMap<String, String>,
     /// Service account of the brokers. Its token is not mounted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
@@ -212,18 +204,15 @@ pub struct RivvenClusterSpec {
     /// IP family policy of the Services. With `PreferDualStack`, brokers also listen on IPv6, which the nodes' kernel
     /// must support. IPv6-only pods need `PreferDualStack`. Unset acts as `SingleStack`, but to return from dual stack
     /// to one family, set `SingleStack` explicitly.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
     /// Access for clients outside the Kubernetes cluster. Each broker gets a Service `rivven-{name}-{ordinal}-ext`, for
     /// the client port only. Configure clients with the addresses in `status.brokers[].external`. The Services lead to
     /// the brokers only if the spec has logins, client certificates, `loadBalancerSourceRanges` or
     /// `withoutLogin`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_access: Option<ExternalAccessSpec>,
     /// Ingress for the HTTP API and the dashboard. The Ingress controller's namespace must be in
     /// `networkPolicy.ingressFrom`. Everything but the dashboard's empty page and the proxy's state needs the token in
     /// Secret `rivven-{name}-auth`. Producers and consumers need `externalAccess` instead.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<IngressSpec>,
     /// Move partition replicas between brokers until the brokers' replica counts differ by at most one. Otherwise new
     /// brokers get only partitions that are created later.
@@ -232,6 +221,7 @@ pub struct RivvenClusterSpec {
 }
 
 /// The containers that run beside a released broker (0.0.22).
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Sidecars {
@@ -252,12 +242,10 @@ pub struct Sidecars {
     /// The proxy, which works around the broker's faults, terminates TLS and checks logins. By default it requests 50m
     /// CPU and 32Mi of memory, with a memory limit of 256Mi. If no setting requires the proxy and the broker's quality
     /// of service class is Guaranteed, the proxy's requests and limits are both 250m and 256Mi.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_proxy: Option<Sidecar>,
     /// The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of memory, with a
     /// memory limit of 32Mi. The init container that checks the volume gets the same resources, with one exception: if
     /// broker and proxy both have CPU limits, its CPU defaults to the proxy's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_trimmer: Option<Sidecar>,
 }
 
@@ -278,6 +266,7 @@ pub enum IpFamilyPolicy {
 }
 
 /// Volumes of the brokers.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
@@ -304,16 +293,13 @@ pub struct StorageSpec {
     #[serde(default = "scale_in")]
     pub scale_in_policy: ReclaimPolicy,
     /// The topics whose expired records the operator deletes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_expired: Option<DeleteExpired>,
     /// Expand the volumes automatically when one is nearly full. Needs a storage class that allows expansion. To
     /// measure disk usage, it also needs either the broker's proxy, or `volumeFigures` in the operator's chart. `size`
     /// is not modified.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_expand: Option<AutoExpand>,
     /// When the volume claim is gone, rebuild the volume from a backup instead of starting an empty broker. Only for
     /// Rivven 0.0.22.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
 }
 
@@ -516,6 +502,7 @@ pub enum ExternalAccessType {
 }
 
 /// Ingress for the HTTP API and the dashboard.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -532,14 +519,12 @@ pub struct IngressSpec {
     pub host: String,
     /// Ingress class. Default: the default class of the Kubernetes cluster when the Ingress is
     /// created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
     )]
     pub class_name: Option<String>,
     /// Secret with the certificate for the Ingress controller. The operator does not check it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")

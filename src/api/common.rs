@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use kube::KubeSchema;
-use rivven_fsm::Phase as FsmPhase;
 use rivven_fsm::status::{Finding, Status};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -68,49 +67,6 @@ pub fn release<'a>(image: &'a str, version: &'a str) -> &'a str {
     };
     tag.filter(is_release).unwrap_or(version)
 }
-
-/// The lifecycle phase of the object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Phase {
-    /// Serves nothing yet and waits for something the reason names.
-    Pending,
-    /// Starting for the first time.
-    Provisioning,
-    /// The observed state matches the spec.
-    Ready,
-    /// Its size is changing.
-    Scaling,
-    /// It is moving to a new revision.
-    Upgrading,
-    /// Something has failed. It may still serve.
-    Degraded,
-    /// It is being deleted.
-    Terminating,
-}
-
-macro_rules! mirror {
-    ($($phase:ident),+) => {
-        impl From<FsmPhase> for Phase {
-            fn from(phase: FsmPhase) -> Self {
-                match phase { $(FsmPhase::$phase => Self::$phase,)+ }
-            }
-        }
-        impl From<Phase> for FsmPhase {
-            fn from(phase: Phase) -> Self {
-                match phase { $(Phase::$phase => Self::$phase,)+ }
-            }
-        }
-    };
-}
-mirror!(
-    Pending,
-    Provisioning,
-    Ready,
-    Scaling,
-    Upgrading,
-    Degraded,
-    Terminating
-);
 
 /// Refers to a `RivvenCluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]

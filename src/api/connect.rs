@@ -5,12 +5,13 @@ use k8s_openapi::api::core::v1::{
     TopologySpreadConstraint,
 };
 use kube::{CustomResource, KubeSchema};
+use rivven_fsm::Phase;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use super::common::{
-    ClusterRef, Confirmation, Phase, PullPolicy, default_is_empty_object, defaults, is_false,
+    ClusterRef, Confirmation, PullPolicy, default_is_empty_object, defaults, is_false,
 };
 use super::connectors::{SinkConnector, SourceConnector};
 use super::metadata::InheritedMetadata;
@@ -20,6 +21,7 @@ use super::security::TlsSpec;
 use super::status_fields::status;
 
 /// Connectors between a RivvenCluster and other systems, and the workers that run them.
+#[serde_with::skip_serializing_none]
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
@@ -74,7 +76,6 @@ pub struct RivvenConnectSpec {
     )]
     pub image: String,
     /// When the image is pulled. Default: the Kubernetes default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
     /// Secrets for the registry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -100,7 +101,6 @@ pub struct RivvenConnectSpec {
     #[serde(default)]
     pub tls: TlsSpec,
     /// CPU and memory of each worker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// Labels and annotations of every object that the operator creates for the RivvenConnect. Pods
     /// have them too, so a change restarts the workers.
@@ -108,10 +108,8 @@ pub struct RivvenConnectSpec {
     pub inherited_metadata: InheritedMetadata,
     /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
     /// `allowed.podTemplate` in the operator's chart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
     /// Where workers run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     /// How workers are spread over zones and hosts. A constraint without `labelSelector` selects the workers of this
     /// RivvenConnect.
@@ -127,7 +125,6 @@ pub struct RivvenConnectSpec {
     #[schemars(extend("maxProperties" = 32))]
     pub node_selector: BTreeMap<String, String>,
     /// Priority class of the workers' pods.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
@@ -144,7 +141,6 @@ pub struct RivvenConnectSpec {
     pub pod_labels: BTreeMap<String, String>,
     /// Service account of the workers. The Kubernetes token is not mounted. Cloud identity tokens are mounted if a
     /// webhook injects them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
@@ -164,7 +160,6 @@ pub struct RivvenConnectSpec {
     /// Restricts who may reach the workers. The operator keeps its access, and the namespaces in `monitoringFrom` may
     /// reach the metrics. If unset, every pod can read the workers' health report, which contains table names and host
     /// names.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<WorkerNetworkPolicy>,
 }
 
@@ -360,6 +355,7 @@ status! {
 }
 
 /// The observed state of a connector.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConnectorStatus {
@@ -369,50 +365,36 @@ pub struct ConnectorStatus {
     #[serde(rename = "type")]
     pub type_: ConnectorType,
     /// The connector's state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     /// Machine-readable reason why the connector's settings are refused, or `ChangesMissing` if a CDC source has
     /// stopped.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Why the connector is refused or not running. For a running connector: its warnings, and the result of the
     /// scheduled comparison of its tables with their topics.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// Pod that runs the connector.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
     /// Errors since the connector's worker started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errors: Option<u64>,
     /// The last error.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
     /// How often the connector or its worker was restarted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
     /// Records that a sink has yet to read.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
     /// Records per second between the last two checks, rounded up. Only `rivven-worker` reports it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_per_second: Option<u64>,
     /// Records that a sink has sent to its `deadLetterTopic` since its worker started, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letters: Option<u64>,
     /// The PostgreSQL replication slot of a source.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_slot: Option<String>,
     /// Bytes of WAL that the slot retains beyond the source's replay window: see
     /// docs/pipelines/postgres.md#the-replay-window. Rounded down to a power of two, and 0 below 16 MiB. The worker's
     /// metrics have the exact value.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retained_wal_bytes: Option<u64>,
     /// The address of a webhook source inside Kubernetes, as `host:port`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// Progress of the table copy (snapshot) that a CDC source is running.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyProgress>,
     /// Up to 20 tables that differ from their topic, and that are copied again only if you request it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -420,6 +402,7 @@ pub struct ConnectorStatus {
 }
 
 /// The progress of a CDC source's copy.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CopyProgress {
@@ -428,12 +411,10 @@ pub struct CopyProgress {
     /// Rows of the table that have been copied.
     pub rows: u64,
     /// The database's estimate of the table's row count.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimated_rows: Option<u64>,
     /// Tables that are not copied yet, including this one.
     pub tables_left: u64,
     /// Why the copy is waiting.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
 

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::common::{defaults, yes};
 
 /// A connector that writes into a topic.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -34,7 +35,6 @@ pub struct SourceConnector {
     #[schemars(length(min = 1, max = 255))]
     pub topic: String,
     /// Pattern for topic names, with placeholders such as `{schema}` and `{table}`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub topic_routing: Option<String>,
     /// Whether the connector runs.
@@ -45,7 +45,6 @@ pub struct SourceConnector {
     #[schemars(schema_with = "free_form")]
     pub config: Map<String, Value>,
     /// Secret whose keys become configuration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub config_secret_ref: Option<String>,
     /// Tables to capture.
@@ -53,19 +52,14 @@ pub struct SourceConnector {
     #[schemars(length(max = 500))]
     pub tables: Vec<Table>,
     /// Settings of the topic, which is created before the worker starts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_config: Option<SourceTopic>,
     /// PostgreSQL change data capture.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres_cdc: Option<PostgresCdc>,
     /// `MySQL` change data capture.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mysql_cdc: Option<MysqlCdc>,
     /// Polls a URL.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpSource>,
     /// Generates records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datagen: Option<Datagen>,
     /// See `SourceConnector::unknown_field`.
     #[serde(flatten)]
@@ -73,6 +67,7 @@ pub struct SourceConnector {
 }
 
 /// A connector that reads from topics.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -102,15 +97,12 @@ pub struct SinkConnector {
     #[serde(default = "yes")]
     pub enabled: bool,
     /// Where to start without a committed offset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_offset: Option<StartOffset>,
     /// The time for `startOffset: timestamp`, such as `2026-01-05T10:00:00Z` (RFC 3339).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub start_time: Option<String>,
     /// Topic for records that the destination rejects. Without a dead-letter topic, the sink stops at the first
     /// rejected record. Needs `rivven-worker`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub dead_letter_topic: Option<String>,
     /// Free-form configuration, with the worker's own keys.
@@ -118,23 +110,17 @@ pub struct SinkConnector {
     #[schemars(schema_with = "free_form")]
     pub config: Map<String, Value>,
     /// Secret whose keys become configuration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub config_secret_ref: Option<String>,
     /// Rate limit of the sink.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
     /// Object storage.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Sink>,
     /// Standard output of the worker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdout: Option<StdoutSink>,
     /// Elasticsearch. Needs `rivven-worker`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elasticsearch: Option<ElasticsearchSink>,
     /// Posts to a URL.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_sink: Option<HttpSink>,
 }
 
@@ -144,18 +130,17 @@ pub(super) fn free_form(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 }
 
 /// A table.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Table {
     /// Schema, or database.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub schema: Option<String>,
     /// Table name. `*` applies this entry to every table that the source already captures.
     #[schemars(length(min = 1, max = 128))]
     pub table: String,
     /// Topic for this table, instead of the source's topic. Needs `rivven-worker`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub topic: Option<String>,
     /// Columns to capture. Needs `rivven-worker`, or `mysql-cdc` of the released worker.
@@ -172,36 +157,32 @@ pub struct Table {
 }
 
 /// The topic of a source.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceTopic {
     /// Number of partitions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub partitions: Option<u32>,
     /// Replicas of each partition.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub replication_factor: Option<u32>,
 }
 
 /// PostgreSQL change data capture.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PostgresCdc {
     /// Replication slot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub slot_name: Option<String>,
     /// Publication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub publication: Option<String>,
     /// Whether the source takes an initial snapshot of the existing rows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_mode: Option<SnapshotMode>,
     /// Logical decoding plugin.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub decoding_plugin: Option<String>,
     /// Tables to capture.
@@ -215,15 +196,14 @@ pub struct PostgresCdc {
 }
 
 /// `MySQL` change data capture.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MysqlCdc {
     /// Server ID that the connector uses as a replication client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_i64))]
     pub server_id: Option<u32>,
     /// Whether the source takes an initial snapshot of the existing rows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_mode: Option<SnapshotMode>,
     /// Tables to capture.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -264,28 +244,26 @@ pub struct HttpSource {
 }
 
 /// Generates records.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Datagen {
     /// Pattern of the records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub pattern: Option<String>,
     /// Records per second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_i64))]
     pub events_per_second: Option<u32>,
     /// Total number of records, after which the source completes. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]
     pub max_events: Option<u64>,
     /// Seed of the generator.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 9_007_199_254_740_991_i64))]
     pub seed: Option<u64>,
 }
 
 /// Object storage.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct S3Sink {
@@ -293,41 +271,34 @@ pub struct S3Sink {
     #[schemars(length(min = 3, max = 63))]
     pub bucket: String,
     /// Prefix of the keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub prefix: Option<String>,
     /// Region.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub region: Option<String>,
     /// Endpoint of an S3-compatible store.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048))]
     pub endpoint: Option<String>,
     /// Format of the files.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub format: Option<String>,
     /// Compression of the files.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub compression: Option<String>,
     /// Partitioning of the files.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub partitioning: Option<String>,
 }
 
 /// Standard output of the worker.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StdoutSink {
     /// Format of a line.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub format: Option<String>,
     /// Print topic, partition and offset too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub include_metadata: Option<bool>,
 }
 
@@ -344,6 +315,7 @@ pub struct ElasticsearchSink {
 }
 
 /// Posts to a URL.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HttpSink {
@@ -351,7 +323,6 @@ pub struct HttpSink {
     #[schemars(length(min = 1, max = 2048))]
     pub url: String,
     /// Method. Default: POST.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16))]
     pub method: Option<String>,
     /// HTTP headers. Put secret values into the Secret that `configSecretRef` names.
@@ -359,7 +330,6 @@ pub struct HttpSink {
     #[schemars(extend("maxProperties" = 64))]
     pub headers: BTreeMap<String, String>,
     /// Records in one request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000))]
     pub batch_size: Option<u32>,
 }

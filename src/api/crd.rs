@@ -115,11 +115,6 @@ fn visit(schema: &mut JSONSchemaProps, change: fn(&mut JSONSchemaProps)) {
     }
 }
 
-/// Name of the file that holds a CRD: `rivven.io_rivvenclusters.yaml`.
-pub fn crd_file(crd: &CustomResourceDefinition) -> String {
-    format!("{}_{}.yaml", crd.spec.group, crd.spec.names.plural)
-}
-
 /// One CRD as YAML. It has the marks with which `helm install rivven-operator` in the namespace `default`
 /// adopts it. The chart replaces them with those of its release.
 pub fn crd_yaml(crd: &CustomResourceDefinition) -> Result<String, String> {

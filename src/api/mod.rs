@@ -30,14 +30,15 @@ pub use backup::{RivvenBackup, RivvenBackupSpec, RivvenBackupStatus};
 pub use cluster::{
     DeleteExpired, ExternalAccessSpec, IngressSpec, ReclaimPolicy, RivvenCluster, RivvenClusterSpec,
 };
-pub use common::{BlockedBy, ClusterRef, Confirmation, Phase};
+pub use common::{BlockedBy, ClusterRef, Confirmation};
 pub use connect::{RivvenConnect, RivvenConnectSpec, RivvenConnectStatus};
-pub use crd::{crd_file, crd_yaml, crds, resource};
+pub use crd::{crd_yaml, crds, resource};
 pub use metadata::InheritedMetadata;
 pub use pod_template::PodTemplate;
 pub use pods::SecurityContextSpec;
 pub use quota::{ByteCount, NamespaceQuota, Quota};
 pub use restore::{RivvenRestore, RivvenRestoreSpec, RivvenRestoreStatus};
+pub use rivven_fsm::Phase;
 pub use security::{AuthMechanism, TlsSpec};
 pub use status::{BrokerStatus, PlannedStep, RivvenClusterStatus, VolumeStatus};
 pub use topic::{RivvenTopic, RivvenTopicSpec, RivvenTopicStatus};

@@ -67,22 +67,19 @@ defaults! {
 
 // A doc comment would replace the description of the spec that includes these fields.
 #[allow(missing_docs, reason = "see above")]
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Scheduling {
     /// Affinity of the pods. Default: the RivvenCluster's node affinity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     /// Labels of the nodes that the pods run on. Default: the RivvenCluster's `nodeSelector`. `{}` allows any node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("maxProperties" = 32))]
     pub node_selector: Option<BTreeMap<String, String>>,
     /// Taints that the pods tolerate. Default: the RivvenCluster's `tolerations`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub tolerations: Option<Vec<Toleration>>,
     /// Priority class of the pods. Default: the RivvenCluster's priority class. An empty name means no priority class.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
 }

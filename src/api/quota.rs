@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 use super::quantity;
 
 /// The bytes a second that may be produced and consumed. The proxy delays requests above a limit.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Quota {
     /// The bytes a second of publish requests, such as `1Mi`. Default: no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub produce_bytes_per_second: Option<ByteCount>,
     /// The bytes a second of fetched records, such as `1Mi`. Default: no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consume_bytes_per_second: Option<ByteCount>,
 }
 
 /// The traffic that the logins of a namespace share, and what its topics may store.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.storageBytes) || has(self.partitions)").message("storageBytes needs partitions, because the last segment of each partition does not count"))]
@@ -29,12 +29,10 @@ pub struct NamespaceQuota {
     #[serde(flatten)]
     pub traffic: Quota,
     /// The partitions of all topics of the namespace. Needs enforced rules. Default: at most 4096.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub partitions: Option<u32>,
     /// The size of the closed segments of those topics, such as `10Gi`. At this size, writes to them are refused. Needs
     /// `partitions`. Default: no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_bytes: Option<ByteCount>,
 }
 

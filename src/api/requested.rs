@@ -17,7 +17,7 @@ use super::cluster::{
 };
 use super::common::release;
 use super::connect::RivvenConnectSpec;
-use super::metadata::{annotation_problems, is_own, label_problems};
+use super::metadata::{annotation_problems, is_label_value, is_own, label_problems};
 use super::pod_template::PodTemplate;
 use super::pods::{PodFields, resource_problems};
 use super::quantity::bytes;
@@ -503,12 +503,7 @@ fn until_problem(until: Option<&str>, point: Option<&str>) -> Option<String> {
 
 /// The schema's rule for the name of a connector.
 fn is_connector_name(name: &str) -> bool {
-    let edge = |c: char| c.is_ascii_alphanumeric();
-    let inner = |c: char| edge(c) || matches!(c, '.' | '_' | '-');
-    (1..=63).contains(&name.len())
-        && name.chars().all(inner)
-        && name.starts_with(edge)
-        && name.ends_with(edge)
+    !name.is_empty() && is_label_value(name)
 }
 
 impl RivvenTopic {

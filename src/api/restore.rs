@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
+use rivven_fsm::Phase;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{Destination, LocalClusterRef, TopicChoice};
-use super::common::{Confirmation, Phase, is_false};
+use super::common::{Confirmation, is_false};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::{Scheduling, SecurityContextSpec};
 use super::status_fields::status;
 
 /// A one-time restore of saved records into a running RivvenCluster.
+#[serde_with::skip_serializing_none]
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
@@ -45,11 +47,9 @@ pub struct RivvenRestoreSpec {
     pub source: Destination,
     /// The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest
     /// saved records, unless the archive has an unconfirmed loss.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,
     /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Cannot be combined with `point`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub until: Option<String>,
     /// Which topics are restored, by their saved names. Default: all.
@@ -64,11 +64,9 @@ pub struct RivvenRestoreSpec {
     pub dry_run: bool,
     /// Service account of the pods, for cloud workload identity. The Kubernetes token is not mounted. Cloud identity
     /// tokens are mounted if a webhook injects them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
     /// CPU and memory of the pods. Default: requests of 100m and 64Mi, and a limit of 128Mi.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// User and group of the pods.
     #[serde(default)]
@@ -78,7 +76,6 @@ pub struct RivvenRestoreSpec {
     pub inherited_metadata: InheritedMetadata,
     /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
     /// `allowed.podTemplate` in the operator's chart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
     /// Where the pods run.
     #[serde(flatten)]

@@ -12,6 +12,7 @@ use crate::names;
 
 /// TLS for clients and between brokers. For a released broker (0.0.22), a proxy in its pod
 /// terminates TLS.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -23,15 +24,12 @@ pub struct TlsSpec {
     #[serde(default)]
     pub enabled: bool,
     /// Secret of type `kubernetes.io/tls` with `tls.crt`, `tls.key` and, for mutual TLS, `ca.crt`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub cert_secret_name: Option<String>,
     /// Issuer of a cert-manager Certificate that the operator creates.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
     /// Secret with the `ca.crt` that verifies client certificates. If set, clients must present
     /// one. Refused in a RivvenConnect.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_ca_secret_name: Option<String>,
     /// Additional DNS names in the certificate that the operator creates or requests, such as a load balancer's name.
@@ -156,6 +154,7 @@ defaults! {
 }
 
 /// Authentication of clients.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -168,20 +167,16 @@ pub struct AuthSpec {
     pub enabled: bool,
     /// How clients authenticate. Default: `scram`. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
     /// `token` is refused: the brokers' protocol cannot carry one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<AuthMechanism>,
     /// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default:
     /// `Enforce`. To turn on logins for a running cluster, you must set this field explicitly.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<AuthMode>,
     /// Secret with password hashes under `users.yaml`. For a released broker (0.0.22), the Secret is optional, and its
     /// users are added to the users from RivvenUser objects. Later broker versions require the Secret, with the
     /// operator's login under `username` and `password`. Those brokers restart one at a time when `users.yaml` changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub scram_secret_name: Option<String>,
     /// Secret with the tokens. Unused, because mechanism `token` is refused.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub token_secret_name: Option<String>,
     /// Role-based access control.
@@ -218,7 +213,8 @@ impl AuthSpec {
         self.rbac.enabled == Some(true)
     }
 
-    pub(crate) fn enforces_rules(&self) -> bool {
+    /// Whether the proxy refuses what no rule allows.
+    pub fn enforces_rules(&self) -> bool {
         self.enforces_logins() && self.has_rules() && !self.audits_rules()
     }
 }
@@ -250,16 +246,15 @@ pub enum AuthMechanism {
 }
 
 /// Role-based access control.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RbacSpec {
     /// Allow only what the `acls` of topics and the groups and roles of users grant. Unset follows `auth.enabled`, but
     /// acts as false if the cluster lacks the annotation `rivven.io/new-defaults`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22), the ConfigMap is optional. Later broker
     /// versions require it, mount it at `/etc/rivven-rbac`, and restart one at a time when it changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use kube::KubeSchema;
+use rivven_fsm::Phase;
 use serde::{Deserialize, Serialize};
 
-use super::common::{BlockedBy, Confirmation, Phase};
+use super::common::{BlockedBy, Confirmation};
 use super::status_fields::status;
 
 status! {
@@ -64,6 +65,7 @@ pub struct PlannedStep {
 }
 
 /// The observed state of a broker.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerStatus {
@@ -72,13 +74,10 @@ pub struct BrokerStatus {
     /// Name of the pod.
     pub name: String,
     /// Node id that the broker reports.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
     /// Version that the broker reports.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Revision of the pod.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     /// Whether the pod is ready and the broker reports that it is healthy.
     pub ready: bool,
@@ -89,10 +88,8 @@ pub struct BrokerStatus {
     #[serde(default)]
     pub restarts: u32,
     /// Machine-readable reason why the broker is failing or waiting.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Human-readable explanation of the reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// What blocks the next step for this broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -102,11 +99,11 @@ pub struct BrokerStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub external: Vec<String>,
     /// The broker's volume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<VolumeStatus>,
 }
 
 /// The observed state of a volume.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeStatus {
@@ -115,9 +112,7 @@ pub struct VolumeStatus {
     /// Whether the claim is bound.
     pub bound: bool,
     /// Capacity of the volume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<String>,
     /// Disk usage in steps of 5%, such as `85%`. Needs the broker's proxy, or `volumeFigures` in the operator's chart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<String>,
 }

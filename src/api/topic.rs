@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use kube::{CustomResource, KubeSchema};
+use rivven_fsm::Phase;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::common::{ClusterRef, Phase, default_is_empty_object, defaults, is_false};
+use super::common::{ClusterRef, default_is_empty_object, defaults, is_false};
 use super::status_fields::status;
 
 /// A topic of a RivvenCluster.
@@ -14,6 +15,7 @@ use super::status_fields::status;
     clippy::duplicated_attributes,
     reason = "the columns of two tables repeat a word"
 )]
+#[serde_with::skip_serializing_none]
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
@@ -70,7 +72,6 @@ pub struct RivvenTopicSpec {
     /// The cluster that holds the topic. Cannot change.
     pub cluster_ref: ClusterRef,
     /// The topic's name at the broker. Default: the name of this object. Cannot change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 255),
         regex(pattern = "^[a-zA-Z0-9][a-zA-Z0-9._-]*$")
@@ -79,11 +80,9 @@ pub struct RivvenTopicSpec {
     pub topic_name: Option<String>,
     /// Number of partitions. May grow, never shrink. If it is unset, a new topic gets the cluster's
     /// `config.defaultPartitions`, and an existing topic keeps its partitions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub partitions: Option<u32>,
     /// Replicas of each partition. If it is unset, a new topic gets the cluster's `config.defaultReplicationFactor`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub replication_factor: Option<u32>,
     /// Configuration of the topic.
@@ -107,12 +106,12 @@ pub struct RivvenTopicSpec {
 }
 
 /// Configuration of a topic.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicConfig {
     /// How long records are kept, in milliseconds; -1 is forever. Unset follows the cluster's
     /// `config.logRetentionHours`, but an adopted topic then keeps all records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub retention_ms: Option<i64>,
     /// How many bytes of a partition are kept; -1 is no limit.
@@ -125,14 +124,12 @@ pub struct TopicConfig {
     #[schemars(range(min = 1024, max = 9_007_199_254_740_991_i64))]
     pub segment_bytes: i64,
     /// What happens to old records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleanup_policy: Option<CleanupPolicy>,
     /// Compression that the broker applies. No effect on Rivven 0.0.22, which compresses nothing.
     #[serde(default)]
     pub compression_type: CompressionType,
     /// How many replicas must be in sync for a write to be acknowledged. Unset follows the cluster's
     /// `config.minInsyncReplicas`. No effect on Rivven 0.0.22, which has one replica.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: Option<i32>,
     /// Largest record batch in bytes. The proxy enforces any value but the default. For that, a cluster

@@ -1,14 +1,16 @@
 //! `RivvenUser`.
 
 use kube::{CustomResource, KubeSchema};
+use rivven_fsm::Phase;
 use serde::{Deserialize, Serialize};
 
-use super::common::{ClusterRef, Phase, defaults};
+use super::common::{ClusterRef, defaults};
 use super::metadata::InheritedMetadata;
 use super::quota::{NamespaceQuota, Quota};
 use super::status_fields::status;
 
 /// A login for the clients of a RivvenCluster.
+#[serde_with::skip_serializing_none]
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "rivven.io",
@@ -38,7 +40,6 @@ pub struct RivvenUserSpec {
     /// Otherwise the login is `NAMESPACE.NAME`.
     pub cluster_ref: ClusterRef,
     /// A Secret with a password of your own. Changing the password starts a rotation. Default: a generated password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<PasswordRef>,
     /// How long the previous password stays valid after a rotation. To revoke a leaked password, change the annotation
     /// `rivven.io/revoke` instead.
@@ -46,7 +47,6 @@ pub struct RivvenUserSpec {
     pub rotation_grace_seconds: u32,
     /// The consumer groups that the user may join. `*` matches any text. Default: the group with the same name as the
     /// login.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100), inner(length(min = 1, max = 255)))]
     pub groups: Option<Vec<String>>,
     /// `admin`, `producer`, `consumer`, `read-only`, or roles from the cluster's
@@ -55,7 +55,6 @@ pub struct RivvenUserSpec {
     #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
     pub roles: Vec<String>,
     /// Limits the traffic of this login, over all its connections. The cluster's `namespaceQuotas` apply too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
     /// Labels and annotations of the user's Secret. In the cluster's namespace, the Secret also gets the cluster's
     /// `inheritedMetadata`.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
-use rivven_contract::backup::Refusal;
+use rivven_contract::backup::{Refusal, point_time};
 use rivven_fsm::backup::{Archive, Follower, LossTimes, Missed, Owner};
 use rivven_fsm::recovery::{Ownership, time};
 
@@ -16,7 +16,7 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::shared::evidence::ownership;
-use crate::shared::last_backup::{LastBackup, confirmed_gap, confirmed_losses, point_time};
+use crate::shared::last_backup::{LastBackup, confirmed_gap, confirmed_losses};
 use crate::shared::summary::reports_loss;
 
 /// Returns why the archive has refused the run of this pod.

@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::{Resource, ResourceExt};
-use rivven_contract::backup::{Refusal, Saved, Shortfalls};
+use rivven_contract::backup::{Refusal, Saved, Shortfalls, point_time};
 use rivven_fsm::backup::{self as fsm, Missed, Object, Success};
 use rivven_fsm::cluster::Summary;
 use rivven_fsm::facts::{Cluster, Presence};
@@ -38,7 +38,7 @@ use crate::observer::Observer;
 use crate::reconcile::Context;
 use crate::shared::archive::{archive_job, archive_unsupported, missing_pod};
 use crate::shared::archive_job::archive_id;
-use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, point_time};
+use crate::shared::last_backup::{CLOCK_SKEW, LastBackup};
 use crate::shared::rebuild;
 use crate::shared::summary::resolve_cluster_despite;
 

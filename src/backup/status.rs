@@ -24,7 +24,7 @@ pub(super) fn build(
         .map(|last| last.until)
         .max(observed.archive.recoverable_until);
     RivvenBackupStatus {
-        phase: Some(decided.phase().into()),
+        phase: Some(decided.phase()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,

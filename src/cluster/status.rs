@@ -50,7 +50,7 @@ pub(crate) fn build(
         .condition(ConditionType::SpecAccepted)
         .is_some_and(Condition::needs_attention);
     RivvenClusterStatus {
-        phase: Some(decided.phase().into()),
+        phase: Some(decided.phase()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,

@@ -57,7 +57,7 @@ pub(super) fn build(
     let running = format!("{running}/{}", states.len() - completed);
     let connectors: Vec<_> = states.into_iter().map(|it| connector(view, it)).collect();
     RivvenConnectStatus {
-        phase: Some(decided.phase().into()),
+        phase: Some(decided.phase()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,

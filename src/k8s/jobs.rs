@@ -68,7 +68,7 @@ fn phase(pod: &Pod) -> &str {
 }
 
 /// Returns true if no container of a pod will run again.
-pub(crate) fn has_stopped(pod: &Pod) -> bool {
+pub fn has_stopped(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
@@ -154,16 +154,7 @@ pub(crate) fn observe_jobs(
 }
 
 pub(crate) fn has_ended(job: &Job) -> bool {
-    if job.annotations().load(annotations::COMPLETED) {
-        return true;
-    }
-    let conditions = job
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    conditions.into_iter().any(|condition| {
-        matches!(condition.type_.as_str(), "Complete" | "Failed") && condition.status == "True"
-    })
+    job.annotations().load(annotations::COMPLETED) || is_complete(job) || is(job, "Failed")
 }
 
 fn terminated(pod: &Pod) -> Option<&ContainerStateTerminated> {
@@ -171,27 +162,21 @@ fn terminated(pod: &Pod) -> Option<&ContainerStateTerminated> {
 }
 
 fn own_state(pod: &Pod) -> Option<&ContainerState> {
-    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-    let own = containers
-        .iter()
-        .find(|container| container.name == names::CONTAINER)?;
-    own.state.as_ref()
+    pod::container_status(pod, names::CONTAINER)?.state.as_ref()
 }
 
 fn is_disrupted(pod: &Pod) -> bool {
-    let conditions = pod
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    conditions
-        .into_iter()
-        .any(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True")
+    pod::condition(pod, "DisruptionTarget").is_some_and(|it| it.status == "True")
 }
 
 /// Returns whether a Job has succeeded.
 pub(crate) fn is_complete(job: &Job) -> bool {
+    is(job, "Complete")
+}
+
+fn is(job: &Job, condition: &str) -> bool {
     let mut conditions = job.status.iter().flat_map(|it| &it.conditions).flatten();
-    conditions.any(|it| it.type_ == "Complete" && it.status == "True")
+    conditions.any(|it| it.type_ == condition && it.status == "True")
 }
 
 pub(crate) const fn job(metadata: ObjectMeta, spec: JobSpec) -> Job {

@@ -12,7 +12,7 @@ pub(crate) mod explain;
 pub(crate) mod failed_read;
 pub(crate) mod followed;
 mod holdup;
-pub(crate) mod jobs;
+pub mod jobs;
 pub(crate) mod key;
 pub mod kubelets;
 pub(crate) mod malformed;

@@ -187,7 +187,7 @@ pub fn container_id(pod: &Pod) -> Option<&str> {
 }
 
 /// Returns when the running container started.
-pub(crate) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
+pub fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
     let running = container_status(pod, names::CONTAINER)?
         .state
         .as_ref()?
@@ -196,13 +196,19 @@ pub(crate) fn started_at(pod: &Pod) -> Option<DateTime<Utc>> {
     running.started_at.as_ref().map(time)
 }
 
-pub(crate) fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
+/// Returns the status of a container or sidecar.
+pub fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     let status = pod.status.as_ref()?;
     let lists = status
         .container_statuses
         .iter()
         .chain(&status.init_container_statuses);
     lists.flatten().find(|c| c.name == name)
+}
+
+/// Whether Kubernetes calls the pod ready.
+pub fn is_ready(pod: &Pod) -> bool {
+    condition(pod, "Ready").is_some_and(|it| it.status == "True")
 }
 
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {

@@ -38,7 +38,7 @@ macro_rules! common_status {
     ($($kind:ty),+) => {$(
         impl CommonStatus for $kind {
             fn phase(&self) -> Option<Phase> {
-                Some(self.status.as_ref()?.phase?.into())
+                self.status.as_ref()?.phase
             }
 
             fn reason(&self) -> Option<&str> {

@@ -284,12 +284,7 @@ fn host_and_port(address: &str) -> Result<(String, u16), String> {
 }
 
 fn dns_label(name: &str) -> Result<String, String> {
-    let inner = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
-    let valid = (1..=63).contains(&name.len())
-        && name.bytes().all(inner)
-        && !name.starts_with('-')
-        && !name.ends_with('-');
-    if valid {
+    if name.len() <= 63 && crate::names::is_dns_label(name) {
         Ok(name.to_owned())
     } else {
         Err(format!("{name:?} is not a DNS label"))

@@ -18,7 +18,7 @@ pub(super) fn build(
 ) -> RivvenRestoreStatus {
     let done = view.observation.done();
     RivvenRestoreStatus {
-        phase: Some(decided.phase().into()),
+        phase: Some(decided.phase()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,

@@ -35,7 +35,7 @@ pub(crate) fn resolve_cluster(
     };
     let not_ready = |phase: Phase| facts::Cluster::NotReady {
         uid: found.meta().uid.clone().unwrap_or_default(),
-        phase: phase.into(),
+        phase,
     };
     let Ok(cluster) = &found.0 else {
         return not_ready(Phase::Pending);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use rivven_contract::backup::Shortfalls;
+use rivven_contract::backup::{Shortfalls, point_name, point_time};
 use rivven_fsm::backup::{Missed, Success};
 use serde::{Deserialize, Serialize};
 
@@ -21,16 +21,14 @@ use crate::names;
 
 /// The most that a node's clock may be ahead of the operator's.
 pub(crate) const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
-/// The time format of a restore point's name.
-const POINT_NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// The content of the annotation `rivven.io/last-backup`.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct LastBackup {
     #[serde(flatten)]
     pub(crate) success: Success,
     /// The restore point, if it is not named after the time up to which it has all records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) point: Option<String>,
     /// The restore points with records that the broker has lost, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -38,9 +36,7 @@ pub(crate) struct LastBackup {
     #[serde(flatten)]
     pub(crate) shortfalls: Shortfalls,
     /// The uid of the RivvenBackup, and its archive. A stored annotation can lack both.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) archive: Option<String>,
 }
 
@@ -109,7 +105,7 @@ impl LastBackup {
     /// Returns the newest restore point from before the `loss`.
     pub(crate) fn point_before(mut self, loss: DateTime<Utc>) -> Option<String> {
         if self.point_time() < loss {
-            return Some(self.point_time().format(POINT_NAME).to_string());
+            return Some(point_name(self.point_time()));
         }
         self.protected
             .retain(|point| point_time(point) < Some(loss));
@@ -149,14 +145,6 @@ pub(crate) fn confirmed_losses(backup: &RivvenBackup) -> Vec<&str> {
 pub(crate) fn confirmed_gap(backup: &RivvenBackup) -> Option<&str> {
     let id = backup.annotations().load(annotations::CONFIRM_GAPS)?.trim();
     Missed::number(id).map(|_| id)
-}
-
-pub(crate) fn point_time(point: &str) -> Option<DateTime<Utc>> {
-    Some(
-        NaiveDateTime::parse_from_str(point, POINT_NAME)
-            .ok()?
-            .and_utc(),
-    )
 }
 
 /// Returns the pods of a continuous backup that have not ended.

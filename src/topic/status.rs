@@ -19,7 +19,7 @@ pub(super) fn build(
 ) -> RivvenTopicStatus {
     let before = object.status.as_ref();
     let mut status = RivvenTopicStatus {
-        phase: Some(decided.phase().into()),
+        phase: Some(decided.phase()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,

@@ -16,7 +16,7 @@ pub(super) fn build(
     now: DateTime<Utc>,
 ) -> RivvenUserStatus {
     RivvenUserStatus {
-        phase: Some(decided.phase().into()),
+        phase: Some(decided.phase()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: user.metadata.generation,

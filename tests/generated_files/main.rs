@@ -39,7 +39,8 @@ fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
     for crd in api::crds() {
         let yaml = api::crd_yaml(&crd)?;
         for folder in ["deploy/crds", "charts/rivven-operator/files/crds"] {
-            files.push((format!("{folder}/{}", api::crd_file(&crd)), yaml.clone()));
+            let file = format!("{folder}/{}_{}.yaml", crd.spec.group, crd.spec.names.plural);
+            files.push((file, yaml.clone()));
         }
     }
     let helpers = fs::read_to_string(

@@ -10,6 +10,7 @@ use crate::support::{
     CLAIMS, CLUSTERS, SETS, Served, TOPICS, World, assert_reason, change, cluster, ready, records,
     released, replace, restarted, status, text, topic, topic_of_x, until, until_reason,
 };
+use rivven_operator::annotations;
 use rivven_operator::names;
 use rivven_sim::Verb;
 use rivven_test_support::manual;
@@ -24,7 +25,7 @@ fn metadata<B: Served>(world: &World<B>, resource: &str, name: &str) -> Value {
     let mut metadata = object.unwrap_or_default()["metadata"].take();
     metadata["resourceVersion"] = Value::Null;
     // A recorded request stays in the status alone.
-    metadata["annotations"][names::RESTARTED_AT] = Value::Null;
+    metadata["annotations"][annotations::RESTARTED_AT.key] = Value::Null;
     metadata
 }
 
@@ -53,14 +54,14 @@ fn phases<B: Served>(world: &World<B>, resource: &str, since: u64) -> BTreeSet<S
 async fn a_cluster_keeps_its_state_after_kubectl_replace() {
     let mut world = World::<Clustered>::started();
     world.apply(three());
-    let restart = json!({ names::RESTARTED_AT: "yesterday" });
+    let restart = json!({ annotations::RESTARTED_AT.key: "yesterday" });
     annotate(&world, "RivvenCluster", "x", &restart);
     ready(&world, 3).await.unwrap();
     let (pods, before) = (
         world.each("pods", "/metadata/uid"),
         metadata(&world, CLUSTERS, "x"),
     );
-    assert!(before["annotations"][names::FORMED].is_string());
+    assert!(before["annotations"][annotations::FORMED.key].is_string());
     for runs in [true, false] {
         if !runs {
             world.stop();
@@ -102,7 +103,7 @@ async fn a_topic_object_still_owns_its_topic_after_kubectl_replace() {
     let file = topic_of_x("a", &json!({ "deleteOnRemove": true }));
     world.apply_and_settle(file.clone()).await;
     let before = metadata(&world, TOPICS, "a");
-    assert!(before["annotations"][names::TOPIC_MARK].is_string());
+    assert!(before["annotations"][annotations::TOPIC_MARK.key].is_string());
     for runs in [true, false] {
         if !runs {
             world.stop();
@@ -309,9 +310,9 @@ async fn a_cluster_is_restored_from_a_backup_of_its_whole_namespace() {
     records::fill(&world, 2).await;
     let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 2, "replicationFactor": 3 });
     world.apply(topic("orders", &spec));
-    world.annotate(TOPICS, "orders", names::ADOPT_TOPIC, Some("true"));
+    world.annotate(TOPICS, "orders", annotations::ADOPT_TOPIC.key, Some("true"));
     all_ready(&world).await;
-    world.annotate(TOPICS, "orders", names::ADOPT_TOPIC, None);
+    world.annotate(TOPICS, "orders", annotations::ADOPT_TOPIC.key, None);
     let everything: Vec<&str> = [CLAIMS]
         .into_iter()
         .chain(MADE)
@@ -356,7 +357,7 @@ mod long {
             let once = ["configmaps", "statefulsets"].map(|of| (of.to_owned(), Verb::Update, 1));
             assert_eq!(written, once);
             let pods = world.each("pods", "/metadata/uid");
-            let restart = json!({ names::RESTARTED_AT: restart });
+            let restart = json!({ annotations::RESTARTED_AT.key: restart });
             annotate(&world, "RivvenCluster", "x", &restart);
             restarted(&world, &pods).await;
             ready(&world, 3).await.unwrap();
@@ -412,7 +413,10 @@ mod long {
         }
         assert_eq!(world.each("pods", "/metadata/uid"), pods);
         let map = metadata(&world, "configmaps", "rivven-x-config");
-        assert!(map["annotations"][names::REPLACED].is_null(), "{map:#}");
+        assert!(
+            map["annotations"][annotations::REPLACED.key].is_null(),
+            "{map:#}"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -436,7 +440,7 @@ mod long {
         world.start(|_| {});
         until_reason(&world, "TokenRefused").await;
         // A requested restart is not carried out either, because it would split the cluster.
-        let restart = json!({ names::RESTARTED_AT: "now" });
+        let restart = json!({ annotations::RESTARTED_AT.key: "now" });
         annotate(&world, "RivvenCluster", "x", &restart);
         tokio::time::sleep(Duration::from_mins(1)).await;
         until_reason(&world, "TokenRefused").await;
@@ -465,7 +469,7 @@ mod long {
         change(&world, &json!({ "minReadySeconds": 5 }));
         ready(&world, 3).await.unwrap();
         let set = world.get(SETS, "rivven-x");
-        let accepted = set["metadata"]["annotations"][names::ACCEPTED_SPEC].as_str();
+        let accepted = set["metadata"]["annotations"][annotations::ACCEPTED_SPEC.key].as_str();
         let accepted = accepted.unwrap();
         assert!(accepted.contains(r#""minReadySeconds":5"#), "{accepted}");
         let found = &set["spec"]["template"]["metadata"]["annotations"];

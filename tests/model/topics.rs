@@ -10,7 +10,7 @@ use crate::support::{
     CLUSTERS, EVENTS, Served, TOPICS, World, assert_in_phase, assert_phase, assert_reason, cluster,
     clustered, connect, released, topic, topic_of_x,
 };
-use rivven_operator::names::TOPIC_MARK;
+use rivven_operator::annotations::TOPIC_MARK;
 use rivven_sim::Sim;
 use serde_json::{Value, json};
 
@@ -219,7 +219,7 @@ async fn a_topic_that_a_client_created_after_the_last_listing_is_left_unchanged(
     assert_eq!(world.fleet.topics()["b"], theirs);
     let object = world.get(TOPICS, "b");
     assert!(
-        object["metadata"]["annotations"][TOPIC_MARK].is_null(),
+        object["metadata"]["annotations"][TOPIC_MARK.key].is_null(),
         "{object:#}"
     );
 }

@@ -98,15 +98,14 @@ pub struct Policy {
 }
 
 /// The topics of a guest namespace, and their limits.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Guest {
     /// The patterns of the names that the namespace is given.
     pub names: Vec<String>,
     /// `None`: the proxy's default.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_bytes: Option<u64>,
 }
 

@@ -1,6 +1,7 @@
 //! What the proxy reports about the files on the broker's volume, and what it shares with the trimmer.
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,14 @@ pub const LARGE_SEGMENT: u64 = 1 << 20;
 /// The file in the folder `wal` in which the proxy tells the trimmer how many bytes XFS has only
 /// preallocated. It holds one decimal number.
 pub const PREALLOCATED: &str = ".preallocated";
+
+/// A missing file is no error, because the broker deletes its files at any time.
+pub fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
 
 /// `proxy.disk` in `/health`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

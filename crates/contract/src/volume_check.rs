@@ -6,15 +6,12 @@ use serde::{Deserialize, Serialize};
 pub const BLANK_VOLUME: u8 = 66;
 
 /// The termination message. Each text lists the findings of its kind, and ends with advice.
+#[serde_with::skip_serializing_none]
 #[derive(Default, Serialize, Deserialize)]
 pub struct Summary {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub repaired: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub damaged: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<Files>,
 }
 

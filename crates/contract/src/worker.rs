@@ -94,15 +94,14 @@ impl From<State> for &str {
 }
 
 /// The copy that a CDC source works on.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CopyProgress {
     pub table: String,
     pub rows: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub estimated_rows: Option<u64>,
     /// The number of tables still to copy, including `table`.
     pub tables_left: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
 

@@ -7,5 +7,16 @@
 mod http;
 mod slots;
 
+use rustix::process::{Resource, getrlimit, setrlimit};
+
 pub use http::serve_http;
 pub use slots::{Slot, Slots};
+
+/// Each connection takes a file descriptor, and some container runtimes set a soft limit of 1024.
+pub fn raise_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!("cannot raise the limit of open files: {error}");
+    }
+}

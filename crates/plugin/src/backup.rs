@@ -14,14 +14,16 @@ use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use kube::{Resource, ResourceExt};
 use rivven_contract::backup::Progress;
 use rivven_contract::shell;
+use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::annotations;
 use rivven_operator::api::{Phase, RivvenBackup, RivvenRestore};
+use rivven_operator::k8s::status::CommonStatus;
 use rivven_operator::names;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::guest::cluster_of;
 use crate::server::{Error, Server, Target, name_of, pick};
-use crate::status::severity::CLUSTER_STOPPED;
 use crate::text::{age, plain, print, room, say, tables};
 
 /// How often a Job is polled.
@@ -109,10 +111,12 @@ pub async fn list(target: &Target) -> Result<ExitCode, Error> {
         "NEXT",
     ];
     print(&tables(&head, &rows, room()))?;
-    let is_well = |backup: &Value| {
-        backup["status"]["phase"] == "Ready" || backup["status"]["reason"] == CLUSTER_STOPPED
-    };
+    let is_well = |it: &Value| it["status"]["phase"] == "Ready" || has_stopped_cluster(it);
     Ok(ExitCode::from(u8::from(!all.iter().all(is_well))))
+}
+
+fn has_stopped_cluster(backup: &Value) -> bool {
+    backup["status"]["reason"] == Reason::ClusterStopped.as_str()
 }
 
 fn row(backup: &Value, now: DateTime<Utc>) -> Vec<crate::text::Cell> {
@@ -145,10 +149,8 @@ fn row(backup: &Value, now: DateTime<Utc>) -> Vec<crate::text::Cell> {
 pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
     let backup = get(&server, &args.name).await?;
-    if backup["status"]["reason"] == CLUSTER_STOPPED {
-        let cluster = backup["spec"]["clusterRef"]["name"]
-            .as_str()
-            .unwrap_or_default();
+    if has_stopped_cluster(&backup) {
+        let (_, cluster) = cluster_of(&backup);
         return Err(Error::Usage(format!(
             "{cluster} is stopped; run: kubectl rivven start {}",
             shell::last_argument(cluster)
@@ -425,15 +427,13 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
     print(&format!("RivvenRestore {} created\n", plain(&name)))?;
     let mut reported = String::new();
     loop {
-        let status = restores.get(&name).await?.status.unwrap_or_default();
-        let message = plain(&status.message.unwrap_or_default());
+        let restore = restores.get(&name).await?;
+        let message = plain(restore.message().unwrap_or_default());
         if !message.is_empty() && message != reported {
             say(&message)?;
             reported = message;
         }
-        let mut conditions = status.conditions.iter();
-        let needs_user_action = conditions.any(|it| it.type_ == "Stalled" && it.status == "True");
-        match status.phase {
+        match restore.phase() {
             Some(Phase::Ready) => return Ok(ExitCode::SUCCESS),
             Some(Phase::Degraded) => {
                 say(&format!(
@@ -443,7 +443,7 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
                 ))?;
                 return Ok(ExitCode::FAILURE);
             }
-            _ if needs_user_action => {
+            _ if restore.condition_if(ConditionType::Stalled, true).is_some() => {
                 say(&format!(
                     "The restore starts when that is resolved, unless you delete RivvenRestore {}.",
                     plain(&name)

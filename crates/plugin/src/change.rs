@@ -127,7 +127,7 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
         format!("Broker {ordinal} of {name} restarts as soon as that is safe.")
     } else {
         let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
-        let patch = json!({ "metadata": { "annotations": { names::RESTARTED_AT: now, annotations::RESTART_NOW.key: args.now.then_some(&now) } } });
+        let patch = json!({ "metadata": { "annotations": { annotations::RESTARTED_AT.key: now, annotations::RESTART_NOW.key: args.now.then_some(&now) } } });
         server.merge::<RivvenCluster>(name, &patch).await?;
         format!("The brokers of {name} restart, one at a time.")
     };

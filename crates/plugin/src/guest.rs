@@ -4,18 +4,14 @@ use kube::api::ListParams;
 use rivven_operator::api::RivvenUser;
 use serde_json::Value;
 
-use crate::server::{Error, Server, existing, name_of};
+use crate::server::{Error, Server, existing, name_of, namespace_of};
 
 /// The namespace and the name of the cluster that an object refers to.
 pub fn cluster_of(object: &Value) -> (&str, &str) {
     let reference = &object["spec"]["clusterRef"];
-    let namespace = reference
-        .get("namespace")
-        .unwrap_or(&object["metadata"]["namespace"]);
-    (
-        namespace.as_str().unwrap_or_default(),
-        reference["name"].as_str().unwrap_or_default(),
-    )
+    let [namespace, name] = ["namespace", "name"].map(|it| reference[it].as_str());
+    let namespace = namespace.unwrap_or(namespace_of(object));
+    (namespace, name.unwrap_or_default())
 }
 
 /// The users of the current namespace whose cluster is in another. It is empty if the caller may not list users.

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::facts;
 use rivven_fsm::status::Reason;
-use rivven_operator::k8s::pod::{facts, time};
+use rivven_operator::k8s::pod::{facts, started_at};
 use rivven_operator::names;
 use serde::Serialize;
 
@@ -50,6 +50,7 @@ struct Nodes {
     brokers: Vec<Row>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Row {
@@ -57,18 +58,12 @@ struct Row {
     cluster: String,
     pod: String,
     /// The status as `kubectl get pods` shows it. `None`: there is no pod.
-    #[serde(skip_serializing_if = "Option::is_none")]
     phase: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     running_since: Option<DateTime<Utc>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<Revision>,
     /// Why the container last exited.
-    #[serde(skip_serializing_if = "Option::is_none")]
     last_exit: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     zone: Option<String>,
     #[serde(flatten)]
     broker: Broker,
@@ -109,7 +104,7 @@ impl Row {
             }
         });
         self.phase = Some(plain(&phase(pod, &facts)));
-        self.running_since = running_since(pod);
+        self.running_since = started_at(pod);
         self.broker.restarts = facts.restarts;
         self.last_exit = facts.last_exit.map(|exit| match exit.reason.as_str() {
             "Error" | "" => format!("exit code {}", exit.code),
@@ -188,21 +183,6 @@ fn phase(pod: &Pod, facts: &facts::Pod) -> String {
             .and_then(|status| status.phase.clone())
             .unwrap_or_else(|| "Unknown".to_owned()),
     }
-}
-
-fn running_since(pod: &Pod) -> Option<DateTime<Utc>> {
-    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-    let broker = containers
-        .iter()
-        .find(|container| container.name == names::CONTAINER)?;
-    broker
-        .state
-        .as_ref()?
-        .running
-        .as_ref()?
-        .started_at
-        .as_ref()
-        .map(time)
 }
 
 /// Runs the command. Exit code 0: every broker is ready; 1: a broker is not; 2: unknown.

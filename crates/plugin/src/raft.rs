@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anstyle::Style;
 use kube::ResourceExt;
+use rivven_operator::annotations;
 use rivven_operator::broker::capabilities::ANNOTATION;
 use rivven_operator::broker::capabilities_of;
 use rivven_operator::names;
@@ -28,6 +29,7 @@ struct Rafts {
 }
 
 /// The Raft state of a cluster.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Raft {
@@ -35,11 +37,9 @@ struct Raft {
     name: String,
     /// Whether the broker runs standalone, without Raft.
     alone: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
     /// Whether the brokers have formed a cluster.
     formed: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<u32>,
     members: Vec<Member>,
     #[serde(flatten)]
@@ -198,7 +198,7 @@ fn raft(object: &Value, sets: &brokers::Sets) -> Option<Raft> {
     let Ok(typed) = typed(object) else {
         return Some(Raft::of(cluster, false, false));
     };
-    let formed = typed.annotations().get(names::FORMED) == typed.uid().as_ref();
+    let formed = typed.annotations().get(annotations::FORMED.key) == typed.uid().as_ref();
     // The last spec that the operator accepted determines whether the broker runs standalone.
     let in_force = sets
         .get(&cluster.key())

@@ -149,6 +149,11 @@ pub fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
+/// The namespace of an object.
+pub fn namespace_of(object: &Value) -> &str {
+    object["metadata"]["namespace"].as_str().unwrap_or_default()
+}
+
 /// The condition of an object that has this type and status.
 pub fn condition<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
     let conditions = object["status"]["conditions"].as_array()?;
@@ -181,10 +186,7 @@ fn no_such(name: &str, namespace: Option<&str>, others: &[Value]) -> String {
         || "any namespace".to_owned(),
         |namespace| format!("namespace {namespace}"),
     );
-    let names: Vec<&str> = others
-        .iter()
-        .filter_map(|other| other["metadata"]["name"].as_str())
-        .collect();
+    let names: Vec<&str> = others.iter().map(name_of).collect();
     let there = match names.as_slice() {
         [] if namespace.is_none() => "there is none at all".to_owned(),
         [] => "there is none; to list all namespaces: kubectl rivven status -A".to_owned(),

@@ -11,6 +11,7 @@ use kube::api::{AttachParams, ListParams};
 use kube::client::UpgradeConnectionError;
 use rivven_operator::annotations;
 use rivven_operator::api::{RivvenBackup, RivvenConnect};
+use rivven_operator::k8s::pod::container_status;
 use rivven_operator::names;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -149,17 +150,20 @@ fn cdc_sources<'a>(connect: &'a Value, only: Option<&str>) -> Result<Vec<&'a str
     }
 }
 
+/// Whether a worker's pod has this connector, such as `sink/search`.
+pub fn runs(pod: &Pod, connector: &str) -> bool {
+    let all = pod.annotations().get(annotations::CONNECTORS.key);
+    all.is_some_and(|all| all.split(',').any(|it| it == connector))
+}
+
 /// The pod in which a source runs, and the start of a command for its worker.
 async fn worker(server: &Server, connect: &str, source: &str) -> Result<(Pod, Vec<String>), Error> {
     let selector = ListParams::default().labels(&format!("{}={connect}", names::CONNECT));
     let id = format!("source/{source}");
     let runs_it = |pod: &Pod| {
-        let connectors = pod.annotations().get(annotations::CONNECTORS.key);
-        let status = pod.status.iter();
-        let mut containers = status.flat_map(|status| status.container_statuses.iter().flatten());
-        let state = containers.find(|it| it.name == names::CONTAINER);
+        let state = container_status(pod, names::CONTAINER);
         pod.metadata.deletion_timestamp.is_none()
-            && connectors.is_some_and(|all| all.split(',').any(|other| other == id))
+            && runs(pod, &id)
             && state.is_some_and(|it| it.state.as_ref().is_some_and(|it| it.running.is_some()))
     };
     let pods = server.api::<Pod>().list(&selector).await?;

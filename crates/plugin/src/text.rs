@@ -1,10 +1,11 @@
 //! Terminal output: escaping of untrusted text, line wrapping, and tables.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Write as _;
 use std::io::{IsTerminal, Write as _};
 
 use anstyle::Style;
 use chrono::{DateTime, TimeDelta, Utc};
+pub use rivven_fsm::text::count;
 use serde::Serialize;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -305,14 +306,6 @@ pub fn shortened(text: &str, width: usize) -> String {
     let start = fitting(text.chars(), width.saturating_sub(1) / 2);
     let end = text.len() - fitting(text.chars().rev(), width / 2);
     format!("{}…{}", &text[..start], &text[end..])
-}
-
-/// `1 topic`, `2 topics`.
-pub fn count<N: Copy + Display + PartialEq + From<u8>>(number: N, one: &str) -> String {
-    format!(
-        "{number} {one}{}",
-        if number == N::from(1) { "" } else { "s" }
-    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::server::{Error, Server, Target};
+use crate::server::{Error, Server, Target, namespace_of};
 use crate::text::{UNKNOWN, plain, print};
 
 /// Which versions to show.
@@ -41,6 +41,6 @@ fn describe(pod: &serde_json::Value) -> String {
     // A mesh may put its container first.
     let own = containers.rev().max_by_key(|it| it["name"] == "operator");
     let image = own.and_then(|it| it["image"].as_str()).unwrap_or(UNKNOWN);
-    let namespace = pod["metadata"]["namespace"].as_str().unwrap_or_default();
+    let namespace = namespace_of(pod);
     plain(&format!("{image} in {namespace}"))
 }

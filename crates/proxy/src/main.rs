@@ -34,11 +34,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
 use rivven_listener::Slots;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use rustls::pki_types::ServerName;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::access::{Gate, PolicyFile};
 use crate::addresses::Addresses;
@@ -132,7 +131,7 @@ async fn main() -> ExitCode {
 async fn run(arguments: CommandLine) -> Result<()> {
     // First, because the kernel drops a signal that PID 1 has no handler for.
     let terminate = signal(SignalKind::terminate())?;
-    raise_file_limit();
+    rivven_listener::raise_file_limit();
     match arguments.command {
         Some(Command::Forward(arguments)) => forward::run(arguments, terminate).await,
         None => {
@@ -241,13 +240,4 @@ async fn serve(
     shutdown.drain().await;
     info!("exiting, because the broker has stopped");
     Ok(())
-}
-
-/// A connection takes two descriptors, and some container runtimes set a soft limit of 1024.
-fn raise_file_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        warn!("cannot raise the limit of open files: {error}");
-    }
 }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rivven_contract::disk::PREALLOCATED;
+use rivven_contract::disk::{PREALLOCATED, unless_gone};
 
 const LOG: &str = "wal";
 const TRIMMED: &str = "trimmed";
@@ -224,14 +224,6 @@ fn list(dir: &Path, extension: &str) -> Result<Vec<LogFile>> {
         }
     }
     Ok(files)
-}
-
-/// The broker deletes its files too, when it starts and when it stops.
-fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 // They count the blocks of sparse files, as the file systems of Linux allocate them.

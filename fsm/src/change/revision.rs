@@ -9,25 +9,21 @@ use super::release::Release;
 use super::verdict::Strategy;
 
 /// What the operator has chosen for a pod. It changes only when the pod is replaced anyway.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodOptions {
     #[serde(rename = "podGeneration", skip_serializing_if = "Generation::is_first")]
     pub generation: Generation,
     /// The image of each container besides the first. `None`: the pod has no such container.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_image: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub trimmer_image: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub check_image: Option<String>,
     #[serde(skip_serializing_if = "Not::not")]
     pub omits_launcher: bool,
     /// Why the pod lacks something that nobody asked for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub omitted_because: Option<String>,
     /// The uid of the one pod that may run without the proxy or the volume check.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub unprotected_pod: Option<String>,
 }
 

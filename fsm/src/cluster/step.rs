@@ -288,7 +288,19 @@ impl Step {
             | Self::ResizePod { .. }
             | Self::StartEmpty
             | Self::RetainVolume { .. } => (InTurn, NeedsLiveRead, User),
-            Self::Apply(_)
+            Self::Apply(
+                Object::AuthSecret
+                | Object::Certificate
+                | Object::ConfigMap
+                | Object::HeadlessService
+                | Object::ClientService
+                | Object::PodDisruptionBudget
+                | Object::NetworkPolicy
+                | Object::ExternalService(_)
+                | Object::Ingress
+                | Object::ServiceMonitor
+                | Object::ImageCheckJob,
+            )
             | Self::Bootstrap { .. }
             | Self::ElectLeaders { .. }
             | Self::AddLearner { .. }

@@ -1,5 +1,6 @@
 //! Offers the confirmation with which a failed restore or rebuild passes the damaged files of its archive.
 
+use rivven_contract::backup::damage_id;
 use rivven_contract::backup::exit::UNCONFIRMED_DAMAGE;
 use rivven_contract::keys;
 
@@ -12,11 +13,7 @@ pub(crate) fn finding(failed: Option<&Pod>) -> Option<Finding> {
         .last_exit
         .as_ref()
         .filter(|it| it.code == UNCONFIRMED_DAMAGE)?;
-    // With this exit code, `rivven-backup` names the annotation before any topic or file.
-    let (_, rest) = exit.log.split_once(&format!("{}=", keys::CONFIRM_DAMAGE))?;
-    let id = rest
-        .split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
-        .next()?;
+    let id = damage_id(&exit.log)?;
     let finding = Finding::new(Reason::RestoreFailed, &exit.log).unlisted();
     Some(finding.confirmed_by(Confirmation::set(keys::CONFIRM_DAMAGE, id)))
 }

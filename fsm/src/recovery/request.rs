@@ -5,19 +5,16 @@ use rivven_contract::shell;
 use serde::{Deserialize, Serialize};
 
 /// The flags of the command.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Request {
     /// The `PersistentVolume` to run on. `None`: a new one is written from the backup.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
     /// The RivvenBackup. `None`: that of `storage.rebuild`, or else the only one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
     /// The owner from which the backup takes its archive over.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub take_over: Option<String>,
 }
 

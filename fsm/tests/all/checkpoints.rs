@@ -151,12 +151,12 @@ fn reads(
 #[test]
 fn a_topic_is_found_within_two_days_and_read_twenty_times_in_as_many_after_the_grace() {
     let (mut schedule, both) = (Schedule::default(), [TOPIC, "orders"]);
-    assert_eq!(reads(&mut schedule, &rules(true), &["orders"], 0..20), []);
+    assert!(reads(&mut schedule, &rules(true), &["orders"], 0..20).is_empty());
     assert_eq!(
         reads(&mut schedule, &rules(true), &both, 20..3200),
         [2900, 3044, 3188]
     );
-    assert_eq!(reads(&mut schedule, &rules(false), &both, 3200..9000), []);
+    assert!(reads(&mut schedule, &rules(false), &both, 3200..9000).is_empty());
 }
 
 #[test]

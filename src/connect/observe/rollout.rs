@@ -34,15 +34,14 @@ use crate::shared::pod_check::{self, Change};
 const MAX_RECORD_BYTES: usize = 64 << 10;
 
 /// The annotation `rivven.io/rollout`.
+#[serde_with::skip_serializing_none]
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// The last settings with which the container of every worker has started.
     #[serde(rename = "proven", default, skip_serializing_if = "Option::is_none")]
     last_good: Option<Settings>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     attempt: Option<Attempt>,
     /// The last settings with TLS, for the time until the broker has turned it off too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     tls: Option<TlsSpec>,
     /// The last choice was [`Tls::Insisted`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

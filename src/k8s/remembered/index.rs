@@ -11,6 +11,7 @@ use crate::k8s::metadata;
 pub(super) const INDEX: Annotation<Json<Index>> = annotations::ANNOTATIONS.holding();
 
 /// The records that an object should have. It is written together with each of them, and has a copy in the status.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Index {
@@ -21,10 +22,8 @@ pub(super) struct Index {
     /// By key, the checksum of a record and the time at which the record got that value.
     pub records: BTreeMap<String, (String, i64)>,
     /// The checksum of the foreign values that the operator has last overwritten.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub overwritten: Option<String>,
     /// Set only in memory, between a read of the object and the next [`Self::updated`].
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub repair: Option<Repair>,
 }
 

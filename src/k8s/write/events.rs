@@ -301,11 +301,7 @@ fn log_failure(error: &kube::Error, reason: &str) {
 
 fn truncated(mut note: String) -> String {
     if note.len() > NOTE_LIMIT {
-        let mut end = NOTE_LIMIT - '…'.len_utf8();
-        while !note.is_char_boundary(end) {
-            end -= 1;
-        }
-        note.truncate(end);
+        note.truncate(note.floor_char_boundary(NOTE_LIMIT - '…'.len_utf8()));
         note.push('…');
     }
     note

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use rivven_contract::keys::{CONFIRM_GAPS, CONFIRM_LOSS};
 use rivven_contract::shell;
 use serde::Serialize;
 use serde_json::Value;
@@ -75,7 +76,7 @@ pub(super) async fn losses(archive: &Archive, protected: &[String]) -> Result<St
         let point = shell::word(point);
         write!(
             text,
-            "\nPROTECTED: the broker has lost records of restore point {point} ({cause}). Restore what you need, then annotate the RivvenBackup rivven.io/confirm-loss={point} (without the operator: `rivven-backup confirm-loss --source URL --point {point}`)"
+            "\nPROTECTED: the broker has lost records of restore point {point} ({cause}). Restore what you need, then annotate the RivvenBackup {CONFIRM_LOSS}={point} (without the operator: `rivven-backup confirm-loss --source URL --point {point}`)"
         )?;
     }
     Ok(text)
@@ -87,7 +88,7 @@ pub(super) fn missed(missed: Option<&Summary>) -> String {
     open.map_or_else(String::new, |missed| {
         let id = shell::word(&missed.id);
         format!(
-            "\nMISSED: {}; {}, then annotate the RivvenBackup rivven.io/confirm-gaps={id} (without the operator: `rivven-backup confirm-loss --source URL --gap {id}`)",
+            "\nMISSED: {}; {}, then annotate the RivvenBackup {CONFIRM_GAPS}={id} (without the operator: `rivven-backup confirm-loss --source URL --gap {id}`)",
             missed.describe_with_cause(),
             if missed.damaged.is_empty() {
                 "back up more often or keep records longer"

@@ -5,8 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
-use chrono::{DateTime, NaiveDateTime, SecondsFormat, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use ring::digest::{SHA256, digest};
+pub use rivven_contract::backup::{point_name as name, point_time as time};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +20,6 @@ const THEN: &str = r#"","point":"#;
 
 /// So many bytes at the start of the file tell its generation. No point is shorter.
 pub(crate) const HEAD: u64 = 128;
-
-const NAME: &str = "%Y%m%dT%H%M%SZ";
 
 /// Group, topic, partition, offset.
 pub type Groups = BTreeMap<String, BTreeMap<String, BTreeMap<u32, u64>>>;
@@ -204,16 +203,6 @@ impl From<&File> for RecordId {
             timestamp: file.timestamp,
         }
     }
-}
-
-/// The name of a point of this time. Names sort as times do.
-pub fn name(time: DateTime<Utc>) -> String {
-    time.format(NAME).to_string()
-}
-
-/// The inverse of [`name`].
-pub(crate) fn time(name: &str) -> Option<DateTime<Utc>> {
-    Some(NaiveDateTime::parse_from_str(name, NAME).ok()?.and_utc())
 }
 
 /// Whether [`name`] could have returned this.

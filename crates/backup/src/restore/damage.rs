@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::{Result, bail, ensure};
-use rivven_contract::backup::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS};
+use rivven_contract::backup::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS, damage_annotation};
 
 use crate::archive::Archive;
 use crate::archive::missed::summarize;
@@ -68,8 +68,9 @@ impl Attempt<'_> {
         }
         // The ways out come first, because a status shows only the beginning of a long message.
         bail!(Blocked::UnconfirmedDamage(format!(
-            "{} of the archive's files cannot be read. Put intact copies back, choose another time or point, or restore all other records with the annotation rivven.io/confirm-damage={id} (without the operator: --confirm-damage {id}); {EFFECTS_OF_GAPS}. {}",
+            "{} of the archive's files cannot be read. Put intact copies back, choose another time or point, or restore all other records with the annotation {} (without the operator: --confirm-damage {id}); {EFFECTS_OF_GAPS}. {}",
             unreadable.paths.len(),
+            damage_annotation(&id),
             summarize(&unreadable.missed).damaged
         )))
     }

@@ -4,11 +4,25 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use crate::keys::CONFIRM_DAMAGE;
+
 /// How the id of an archive's damaged files begins. That of a volume's damage, in the same annotation, does not.
 pub const DAMAGE_ID_PREFIX: &str = "files-";
 /// What follows if a restore leaves out damaged files.
 pub const EFFECTS_OF_GAPS: &str =
     "without these files, deleted keys can return, and CDC tables need a new copy";
+
+/// Returns the annotation that confirms damaged files. The error of a restore has it before any topic or file.
+pub fn damage_annotation(id: &str) -> String {
+    format!("{CONFIRM_DAMAGE}={id}")
+}
+
+/// Reads the id back from that error.
+pub fn damage_id(error: &str) -> Option<&str> {
+    let (_, rest) = error.split_once(&damage_annotation(""))?;
+    rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
+        .next()
+}
 
 /// The report of `rivven-backup` on records that an archive or a restore lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

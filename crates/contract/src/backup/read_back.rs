@@ -3,17 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 /// What a run found when it read back its share of the archive. What it could not repair is [`Missed`](super::Missed).
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReadBack {
     /// About so many days pass until the runs have read the newest restore point. `None` if reading is turned off.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub days: Option<u64>,
     /// The files whose records it has saved again, and what was wrong with them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub repaired: Option<String>,
     /// Why the check or a repair did not finish.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 

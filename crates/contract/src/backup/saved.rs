@@ -29,26 +29,21 @@ pub struct Saved {
 }
 
 /// What a successful run could not do, and why. The annotation `rivven.io/last-backup` stores it.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Shortfalls {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub not_pruned: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub superseded: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub read_back: Option<ReadBack>,
     /// A follower updates the remaining fields between runs.
     #[serde(skip_serializing_if = "LossTimes::is_empty")]
     pub noticed_times: LossTimes,
     #[serde(skip_serializing_if = "LossTimes::is_empty")]
     pub loss_times: LossTimes,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<Missed>,
     /// The topics that the broker has and the archive does not.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub left_out: Option<String>,
 }
 

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
 use rivven_fsm::retention::Scope;
-use rivven_fsm::status::Reason;
+use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::api::ReclaimPolicy;
 use rivven_operator::names;
 
@@ -176,7 +176,9 @@ fn storage(seen: &Seen) -> Vec<Point> {
 fn expiry(seen: &Seen) -> Point {
     const WHAT: &str = "Expired records are deleted";
     let by_broker = seen.capabilities().retention;
-    let enforced = seen.condition("RetentionEnforced").map(|(holds, _)| holds);
+    let enforced = seen
+        .condition(ConditionType::RetentionEnforced)
+        .map(|(holds, _)| holds);
     let unmanaged = seen.workers.reports(Reason::TopicNeverExpires);
     let is_partial =
         !by_broker && seen.cluster.retention_scope(seen.spec()) == Some(Scope::Managed);
@@ -254,7 +256,7 @@ fn room(seen: &Seen) -> Point {
         .iter()
         .flatten()
         .any(|(percent, _)| *percent >= FULL);
-    match seen.condition("VolumesFilling") {
+    match seen.condition(ConditionType::VolumesFilling) {
         Some((true, message)) => Point::new(what, false, format!("{message}. {ENLARGE}")),
         _ if is_full || !known.is_empty() && known.len() == figures.len() => {
             Point::new(what, !is_full, ENLARGE)
@@ -307,15 +309,12 @@ fn guests(seen: &Seen) -> Vec<Point> {
             .is_none_or(|it| it.storage_bytes.is_none())
     };
     let unlimited: Vec<_> = all.into_iter().filter(is_unlimited).collect();
-    let advice = format!(
-        "Set partitions and storageBytes in namespaceQuotas for: {}",
-        unlimited.join(", ")
-    );
-    vec![Point::new(
-        "Each guest has a quota",
-        unlimited.is_empty(),
-        advice,
-    )]
+    let advice = match unlimited.join(", ").as_str() {
+        "" => "Enforce logins and access rules, without which no quota applies.".to_owned(),
+        guests => format!("Set partitions and storageBytes in namespaceQuotas for: {guests}"),
+    };
+    let holds = unlimited.is_empty() && spec.auth.enforces_rules();
+    vec![Point::new("Each guest has a quota", holds, advice)]
 }
 
 /// Returns a failed check for each object that configures a protection without turning it on.

@@ -2,6 +2,7 @@
 
 use chrono::Utc;
 use kube::ResourceExt;
+use rivven_fsm::status::ConditionType::{RebuildComplete, RebuildPossible};
 use serde_json::Value;
 
 use super::point::Point;
@@ -71,7 +72,7 @@ fn rebuild(seen: &Seen) -> Option<Point> {
             "Name a RivvenBackup in storage.rebuild.backupRef, unless you restore volumes in another way.",
         ));
     }
-    let conditions = ["RebuildPossible", "RebuildComplete"].map(|kind| seen.condition(kind));
+    let conditions = [RebuildPossible, RebuildComplete].map(|kind| seen.condition(kind));
     Some(match conditions {
         [Some((false, why)), _] => Point::new(WHAT, false, why),
         // Only the owner knows whether the backup is meant to leave something out.

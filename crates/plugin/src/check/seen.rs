@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Capabilities;
+use rivven_fsm::status::ConditionType;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::broker::{capabilities, capabilities_of};
+use rivven_operator::k8s::status::CommonStatus;
 use serde_json::Value;
 
 use super::workers::Workers;
@@ -65,11 +67,8 @@ impl Seen {
     }
 
     /// Whether a condition is true, and its message.
-    pub fn condition(&self, kind: &str) -> Option<(bool, &str)> {
-        let conditions = &self.cluster.status.as_ref()?.conditions;
-        let found = conditions
-            .iter()
-            .find(|condition| condition.type_ == kind)?;
+    pub fn condition(&self, kind: ConditionType) -> Option<(bool, &str)> {
+        let found = self.cluster.condition(kind)?;
         Some((found.status == "True", &found.message))
     }
 }

@@ -11,7 +11,8 @@ use rivven_operator::names;
 use serde_json::Value;
 
 use crate::brokers;
-use crate::server::{Server, name_of};
+use crate::guest::cluster_of;
+use crate::server::{Server, name_of, namespace_of};
 
 #[derive(Default)]
 pub(super) struct Workers {
@@ -47,13 +48,8 @@ impl Workers {
     ) -> Result<(), kube::Error> {
         let all = ListParams::default();
         for connect in server.list::<RivvenConnect>(namespace, &all).await? {
-            let home = connect["metadata"]["namespace"]
-                .as_str()
-                .unwrap_or_default();
-            let target = &connect["spec"]["clusterRef"];
-            if target["name"] != cluster.name_any()
-                || target["namespace"].as_str().unwrap_or(home) != server.namespace
-            {
+            let home = namespace_of(&connect);
+            if cluster_of(&connect) != (&server.namespace, &cluster.name_any()) {
                 continue;
             }
             let name = name_of(&connect);

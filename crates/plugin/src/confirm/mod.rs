@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use self::pending::{Listed, Pending};
 use crate::commands::in_namespace;
 use crate::name;
-use crate::server::{Error, Server, Target, name_of};
+use crate::server::{Error, Server, Target, name_of, namespace_of};
 use crate::text::{plain, print, room, say, width, wrapped};
 
 const KINDS: [Kind; 4] = [Kind::Cluster, Kind::Backup, Kind::Restore, Kind::Connect];
@@ -123,7 +123,7 @@ fn entry(stored: &Value, pending: &Pending) -> String {
         kind: rule.kind,
         name: name_of(stored).to_owned(),
     };
-    let namespace = plain(stored["metadata"]["namespace"].as_str().unwrap_or_default());
+    let namespace = plain(namespace_of(stored));
     let command = format!(
         "kubectl rivven confirm {object} {reason} --id {}",
         shell::word(&pending.id)
@@ -140,7 +140,7 @@ fn entry(stored: &Value, pending: &Pending) -> String {
 
 fn unknown_entry(kind: Kind, stored: &Value, reason: &str) -> String {
     let name = name_of(stored).to_owned();
-    let namespace = plain(stored["metadata"]["namespace"].as_str().unwrap_or_default());
+    let namespace = plain(namespace_of(stored));
     format!(
         "{} in {namespace} reports {}, which this plugin cannot confirm. Use the plugin of the operator's version: kubectl rivven version",
         Object { kind, name },
@@ -156,7 +156,7 @@ fn unlisted(kind: Kind, stored: &Value) -> Option<String> {
         return None;
     }
     let name = name_of(stored).to_owned();
-    let namespace = plain(stored["metadata"]["namespace"].as_str().unwrap_or_default());
+    let namespace = plain(namespace_of(stored));
     let text = format!(
         "{} in {namespace}: its status does not say whether a confirmation is needed. Check that the operator runs, and that the operator and its CRDs are as new as this plugin.",
         Object { kind, name }

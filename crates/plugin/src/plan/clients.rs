@@ -12,7 +12,8 @@ use rivven_operator::connect::render::is_shipped;
 use rivven_operator::names;
 use serde_json::Value;
 
-use crate::server::{Error, Server, name_of};
+use crate::guest::cluster_of;
+use crate::server::{Error, Server, name_of, namespace_of};
 use crate::text::{plain, width, wrapped};
 
 /// The annotation on the ConfigMap of a connect that runs the bundled worker.
@@ -150,18 +151,9 @@ async fn connects(server: &Server, cluster: &RivvenCluster) -> (Vec<Value>, Vec<
     }
 }
 
-fn namespace_of(connect: &Value) -> &str {
-    connect["metadata"]["namespace"]
-        .as_str()
-        .unwrap_or_default()
-}
-
 fn refers_to(connect: &Value, cluster: &RivvenCluster) -> bool {
-    let target = &connect["spec"]["clusterRef"];
-    let home = target["namespace"]
-        .as_str()
-        .unwrap_or(namespace_of(connect));
-    target["name"] == cluster.name_any() && cluster.namespace().as_deref() == Some(home)
+    let (home, name) = cluster_of(connect);
+    name == cluster.name_any() && cluster.namespace().as_deref() == Some(home)
 }
 
 /// Writes `bundled` into the spec of a connect for which the operator has chosen that worker.

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
+use rivven_operator::names;
 use serde_json::Value;
 
 use super::observe::Place;
@@ -163,7 +164,7 @@ fn check_references(path: &str, value: &Value) -> Result<(), Error> {
             .try_for_each(|(field, value)| check_references(&format!("{path}.{field}"), value)),
         // The error omits the value, because the user may have written a secret instead of its name.
         Value::String(text)
-            if ends_with(&REFERENCES) && !text.is_empty() && !name::is_valid(text) =>
+            if ends_with(&REFERENCES) && !text.is_empty() && !names::is_valid(text) =>
         {
             Err(Error::Usage(format!(
                 "invalid {path}: no object can have this name"

@@ -27,7 +27,6 @@ use rivven_operator::{names, offline};
 use serde_json::{Value, json};
 
 use crate::server::{Error, Server, Target, typed};
-use crate::status::severity::STOPPED;
 use crate::text::{plain, print, width, wrapped};
 
 use observe::{Observed, Place};
@@ -332,8 +331,7 @@ fn is_stopping(seen: &Observation) -> bool {
 }
 
 fn is_carried_out(outcome: &Forecast) -> bool {
-    outcome.end.status().phase() == Phase::Ready
-        || outcome.end.status().reason().as_str() == STOPPED
+    outcome.end.status().phase() == Phase::Ready || outcome.end.status().reason() == Reason::Stopped
 }
 
 fn remedy(text: &str) -> String {
@@ -398,7 +396,7 @@ fn narrated(name: &str, outcome: &Forecast, is_new: bool, is_stopping: bool) -> 
         ));
     }
     let all = match restarts.as_slice() {
-        _ if outcome.end.status().reason().as_str() == STOPPED => {
+        _ if outcome.end.status().reason() == Reason::Stopped => {
             "No broker runs until spec.stopped is false.".to_owned()
         }
         _ if stopped => "Every broker stops, and starts again.".to_owned(),

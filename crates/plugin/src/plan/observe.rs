@@ -14,6 +14,7 @@ use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::{Partition, Partitions};
 use rivven_fsm::facts::{Answer, Membership};
+use rivven_operator::annotations;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenTopic};
 use rivven_operator::broker::capabilities;
 use rivven_operator::names;
@@ -143,7 +144,7 @@ async fn topics(server: &Server, place: &Place<'_>) -> Result<Vec<RivvenTopic>, 
 
 /// Reconstructs the brokers' reports from the cluster's status.
 fn answers(cluster: &RivvenCluster, ordinals: &BTreeSet<u32>) -> Vec<(u32, Answer)> {
-    let is_formed = cluster.annotations().get(names::FORMED) == cluster.uid().as_ref();
+    let is_formed = cluster.annotations().get(annotations::FORMED.key) == cluster.uid().as_ref();
     let mut answers = Vec::new();
     for reported in cluster.status.iter().flat_map(|it| &it.brokers) {
         let Some(version) = &reported.version else {

@@ -171,7 +171,7 @@ impl<'a> View<'a> {
                 || set.and_then(|it| it.spec.as_ref()?.replicas) > Some(1),
             is_status_current: observed == cluster.metadata.generation,
             serves: cluster.condition_if(ConditionType::Serving, true).is_some()
-                && self.pod.as_ref().is_some_and(is_ready)
+                && self.pod.as_ref().is_some_and(pod::is_ready)
                 && (!are_records_gone || is_loss_current),
             are_records_gone,
             stateful_set: presence(set),
@@ -262,7 +262,7 @@ async fn read_volume(
     name: Option<&str>,
 ) -> Result<Option<PersistentVolume>, kube::Error> {
     // Users can write the annotation that names the last volume.
-    let Some(name) = name.filter(|it| crate::name::is_valid(it)) else {
+    let Some(name) = name.filter(|it| names::is_valid(it)) else {
         return Ok(None);
     };
     match server
@@ -328,10 +328,6 @@ pub fn is_of_claim(volume: &PersistentVolume, cluster: &RivvenCluster) -> bool {
 pub fn is_retained(volume: &PersistentVolume) -> bool {
     let spec = volume.spec.as_ref();
     spec.and_then(|it| it.persistent_volume_reclaim_policy.as_deref()) == Some("Retain")
-}
-
-fn is_ready(broker: &Pod) -> bool {
-    pod::condition(broker, "Ready").is_some_and(|it| it.status == "True")
 }
 
 fn is_backing_off(job: &Job) -> bool {

@@ -3,10 +3,11 @@
 use kube::Resource;
 use kube::api::ListParams;
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
+use rivven_operator::names;
 
 use crate::facts::archive_owner;
+use crate::lenient;
 use crate::server::Server;
-use crate::{lenient, name};
 
 /// Whether another cluster owns the archive, exists here, and still has a backup to it. An owner that the person may
 /// not read is unknown, like one in another Kubernetes.
@@ -22,7 +23,7 @@ async fn look_up(server: &Server, backup: &RivvenBackup) -> Result<bool, kube::E
     // The name comes from the store, and becomes a part of a URL.
     let place = owner.and_then(|it| it.cluster.as_ref()?.split_once('/'));
     let Some((namespace, cluster)) =
-        place.filter(|it| name::is_valid(it.0) && name::is_valid(it.1))
+        place.filter(|it| names::is_valid(it.0) && names::is_valid(it.1))
     else {
         return Ok(false);
     };

@@ -165,7 +165,7 @@ impl Found {
             self.of(kind)
                 .iter()
                 .filter_map(|object| Some(object.pointer(field)?.as_str()?.to_owned()))
-                .filter(|name| crate::name::is_valid(name))
+                .filter(|name| names::is_valid(name))
                 .collect()
         };
         let definitions = Kind::ALL

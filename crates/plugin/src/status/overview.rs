@@ -10,8 +10,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::guest::GuestObject;
-use super::severity::{self, CLUSTER_STOPPED, STOPPED, Severity};
+use super::severity::{self, Severity};
 use super::why::Why;
+use crate::guest::cluster_of;
 use crate::rehearsal::last_rehearsal;
 use crate::server::{DEPENDENTS, condition};
 use crate::text;
@@ -58,6 +59,7 @@ impl Operator {
 }
 
 /// A cluster.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
@@ -68,19 +70,15 @@ pub struct Cluster {
     /// Whether the cluster and its dependent resources match their specs.
     pub well: bool,
     /// `status.phase`
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
     /// When the Ready condition last changed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<DateTime<Utc>>,
     /// Why it is in this phase.
     #[serde(flatten)]
     pub why: Why,
     /// Ready and desired brokers, such as `2/3`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
     /// The version that the brokers report.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Each broker.
     pub brokers: Vec<Broker>,
@@ -116,11 +114,12 @@ impl Cluster {
 
     /// Whether its brokers are stopped on purpose.
     pub fn is_stopped(&self) -> bool {
-        self.why.reason == STOPPED
+        self.why.reason == Reason::Stopped.as_str()
     }
 }
 
 /// A broker.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Broker {
@@ -131,18 +130,14 @@ pub struct Broker {
     /// Whether it is the Raft leader.
     pub leader: bool,
     /// The version that it reports.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Capacity of its volume.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
     /// How full the volume is, if the operator may query that.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub used: Option<String>,
     /// How often its container has restarted.
     pub restarts: u32,
     /// What the broker waits for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<Why>,
 }
 
@@ -472,16 +467,14 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
     let mut all: BTreeMap<_, Dependents> = BTreeMap::new();
     for object in objects {
         let namespace = string(object, "/metadata/namespace");
-        let home = field(object, "/spec/clusterRef/namespace")
-            .map_or_else(|| namespace.clone(), text::plain);
-        let of = all
-            .entry((home, string(object, "/spec/clusterRef/name")))
-            .or_default();
+        let (home, name) = cluster_of(object);
+        let key = (text::plain(home), text::plain(name));
+        let of = all.entry(key).or_default();
         of.count += 1;
         let phase = field(object, "/status/phase").map(text::plain);
         let why = why(object);
         of.last_rehearsal = of.last_rehearsal.max(last_rehearsal(object));
-        if why.reason == CLUSTER_STOPPED {
+        if why.reason == Reason::ClusterStopped.as_str() {
             of.stopped += 1;
             continue;
         }

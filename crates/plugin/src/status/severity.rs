@@ -5,11 +5,6 @@ use serde_json::Value;
 
 use crate::server::condition;
 
-/// The reason of a cluster with `spec.stopped`.
-pub const STOPPED: &str = "Stopped";
-/// The reason of a stopped cluster's topics, connects and backups.
-pub const CLUSTER_STOPPED: &str = "ClusterStopped";
-
 /// Ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -35,7 +30,7 @@ impl Severity {
                 .chain([status])
                 .any(|why| why["reason"] == reason.as_str())
         };
-        let is_stopped = status["reason"] == STOPPED;
+        let is_stopped = status["reason"] == Reason::Stopped.as_str();
         let is_down = status["ready"]
             .as_str()
             .is_some_and(|ready| ready.starts_with("0/"));

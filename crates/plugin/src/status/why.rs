@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::facts::unswitched_recovery;
 use crate::lenient;
-use crate::server::name_of;
+use crate::server::{name_of, namespace_of};
 use crate::text;
 
 /// The cause of a state, and what to do.
@@ -46,9 +46,7 @@ impl Why {
             && let Ok(typed) = lenient::read(cluster.clone())
             && let Some(record) = unswitched_recovery(&typed)
         {
-            let namespace = cluster["metadata"]["namespace"]
-                .as_str()
-                .unwrap_or_default();
+            let namespace = namespace_of(cluster);
             let command = record
                 .request
                 .command(&format!("{} -n {namespace}", name_of(cluster)));

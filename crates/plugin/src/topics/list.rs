@@ -8,9 +8,9 @@ use clap::Args;
 use rivven_broker_client::UNEXPECTED;
 use rivven_contract::lag;
 use rivven_fsm::retention::{Kept, NO_LIMIT, Owner, Scope, kept};
+use rivven_operator::annotations;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenTopic};
 use rivven_operator::broker::capabilities;
-use rivven_operator::names;
 use rivven_protocol::{Request, Response};
 use serde::Serialize;
 use serde_json::Value;
@@ -171,7 +171,8 @@ async fn objects(access: &Access) -> Result<BTreeMap<String, Value>> {
 }
 
 fn manages(access: &Access, object: &Value) -> bool {
-    object["metadata"]["annotations"][names::TOPIC_MARK] == access.cluster["metadata"]["uid"]
+    object["metadata"]["annotations"][annotations::TOPIC_MARK.key]
+        == access.cluster["metadata"]["uid"]
 }
 
 /// The limits that somebody enforces. The released broker stores a topic's settings, but ignores them.

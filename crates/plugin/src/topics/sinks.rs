@@ -2,16 +2,18 @@
 
 use anyhow::{Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::ListParams;
+use kube::ResourceExt;
+use kube::api::{Api, ListParams};
 use rivven_contract::pattern;
 use rivven_fsm::connect::Subscription;
-use rivven_operator::annotations;
 use rivven_operator::api::RivvenConnect;
+use rivven_operator::k8s::jobs::has_stopped;
 use rivven_operator::names;
 use serde_json::Value;
 
 use super::access::{Access, Dependents};
-use crate::server::{Error, Server, name_of};
+use crate::server::{Error, Server, name_of, namespace_of};
+use crate::sources::runs;
 use crate::text::{plain, say};
 
 /// A sink as raw JSON, so that a malformed RivvenConnect, whose workers keep running, counts too.
@@ -129,32 +131,16 @@ impl Sink {
     async fn ensure_stopped(&self, server: &Server) -> Result<()> {
         let name = self.name();
         let connect = name_of(&self.connect);
-        let namespace = self.connect["metadata"]["namespace"]
-            .as_str()
-            .unwrap_or_default();
+        let namespace = namespace_of(&self.connect);
         ensure!(
             self.spec["enabled"] == false || self.connect["spec"]["replicas"] == 0,
             "sink {name} of {connect} uses this group. Stop it first with enabled: false, or stop all connectors of {connect}: kubectl -n {namespace} scale rivvenconnect {connect} --replicas=0"
         );
         let workers = ListParams::default().labels(&format!("{}={connect}", names::CONNECT));
-        for pod in server
-            .list::<Pod>(Some(namespace), &workers)
-            .await
-            .map_err(Error::from)?
-        {
-            let connectors = pod["metadata"]["annotations"][annotations::CONNECTORS.key]
-                .as_str()
-                .unwrap_or_default();
-            let has_ended = matches!(
-                pod["status"]["phase"].as_str(),
-                Some("Succeeded" | "Failed")
-            );
-            if !has_ended
-                && connectors
-                    .split(',')
-                    .any(|it| it.strip_prefix("sink/") == Some(name))
-            {
-                let pod = name_of(&pod);
+        let pods = Api::<Pod>::namespaced(server.client.clone(), namespace);
+        for pod in pods.list(&workers).await.map_err(Error::from)? {
+            if !has_stopped(&pod) && runs(&pod, &format!("sink/{name}")) {
+                let pod = pod.name_any();
                 bail!(
                     "sink {name} of {connect} still runs. Unless {connect} is paused, its pod ends soon: kubectl -n {namespace} wait --for=delete pod/{pod}"
                 );

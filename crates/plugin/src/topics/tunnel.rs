@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use http::StatusCode;
-use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::client::UpgradeConnectionError::ProtocolSwitch;
 use rivven_broker_client::{Class, Client, Connection, Denied, Partition, Transport};
+use rivven_operator::k8s::pod::is_ready;
 use rivven_operator::names::{self, CLIENT_PORT};
 use rivven_protocol::{Request, Response};
 use tokio::time::timeout;
@@ -85,14 +85,6 @@ pub async fn connect(args: &AccessArgs, target: &Target, purpose: Purpose) -> Re
         first,
         forwarder: Forwarder::default(),
     }))
-}
-
-fn is_ready(pod: &Pod) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|it| it.type_ == "Ready" && it.status == "True")
 }
 
 impl Transport for Tunnel {

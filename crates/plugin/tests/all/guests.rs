@@ -59,6 +59,14 @@ async fn the_owner_sees_the_objects_of_its_guests_and_those_without_a_quota() {
         1,
         &["[ ] Each guest has a quota", "namespaceQuotas for: team"],
     );
+
+    // This cluster has no logins, so no quota is in force.
+    let quotas = json!({ "*": { "partitions": 1, "storageBytes": "1Gi" } });
+    let spec = json!({ "replicas": 1, "version": "0.0.22", "allowedNamespaces": ["small", "team"], "namespaceQuotas": quotas });
+    world.apply_and_settle(cluster(&spec)).await;
+    terminal
+        .run("check x")
+        .assert(1, &["[ ] Each guest has a quota", "Enforce logins"]);
 }
 
 #[test]

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rivven_broker_client::topic::is_name_character;
-use rivven_contract::disk::{COMPACTING, LARGE_SEGMENT};
+use rivven_contract::disk::{COMPACTING, LARGE_SEGMENT, unless_gone};
 
 use super::closed;
 
@@ -201,11 +201,4 @@ fn entries(folder: &Path) -> io::Result<Vec<(String, Metadata)>> {
         }
     }
     Ok(entries)
-}
-
-fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }

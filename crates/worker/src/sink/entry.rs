@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Utc};
 use rivven_contract::canary;
-use rivven_contract::pattern::matches;
+use rivven_contract::pattern::{matches, overlap};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -102,25 +102,4 @@ impl Entry {
 
 fn can_match(pattern: &str) -> bool {
     pattern.chars().all(|c| c == '*' || is_name_character(c))
-}
-
-/// Whether a name can match both patterns.
-fn overlap(a: &str, b: &str) -> bool {
-    /// The text before the first `*` of a pattern, and after its last.
-    struct Ends<'a> {
-        prefix: &'a str,
-        suffix: &'a str,
-    }
-    fn ends(pattern: &str) -> Option<Ends<'_>> {
-        let (prefix, _) = pattern.split_once('*')?;
-        let (_, suffix) = pattern.rsplit_once('*')?;
-        Some(Ends { prefix, suffix })
-    }
-    match (ends(a), ends(b)) {
-        (Some(a), Some(b)) => {
-            (a.prefix.starts_with(b.prefix) || b.prefix.starts_with(a.prefix))
-                && (a.suffix.ends_with(b.suffix) || b.suffix.ends_with(a.suffix))
-        }
-        _ => matches(a, b) || matches(b, a),
-    }
 }

@@ -79,15 +79,14 @@ pub(crate) struct CopyMark {
 
 /// Where a change is in the database's log. `position` and `sequence` order changes, and are the
 /// same when a change is delivered again.
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 pub(crate) struct Origin {
     pub(crate) position: String,
     pub(crate) sequence: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transaction_id: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) snapshot: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) copy: Option<CopyMark>,
     /// The first copy of the changed table has not ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

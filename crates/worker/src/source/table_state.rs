@@ -54,21 +54,19 @@ pub(crate) enum Repair {
 }
 
 /// The progress of an unfinished copy, as checkpoints store it.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PendingCopy {
     pub(crate) rows: u64,
     /// If `None`, the copy starts at the first row.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cursor: Option<Cursor>,
     /// Set once a copy whose records have `metadata.copy` has begun.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<CopyId>,
     /// A requested copy also runs in the snapshot mode `never`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_requested: bool,
     /// Why the table is stale until this copy ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) repairs: Option<String>,
     /// The copy needs no `truncate`. It is not saved, because a killed run may have published rows.
     #[serde(skip)]

@@ -13,6 +13,7 @@ use crate::reconcile::Meta;
 use crate::status::{Reason, loss_id};
 
 /// The canary results that are stored on the cluster resource, so that they survive an operator restart.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct State {
@@ -23,32 +24,23 @@ pub struct State {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub suffix: String,
     /// When the broker first started without the topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_at: Option<DateTime<Utc>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Refusal>,
     /// The uid of the pod that was replaced after an I/O error, until another one has worked for a while.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_pod: Option<String>,
     /// The id of the earlier cluster's canary, which came with an adopted volume. That topic is probed until
     /// it was found and this cluster has its own.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub inherited_from: Option<String>,
     /// The canary topic of another cluster, which the volume has instead of the missing one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub found_instead: Option<String>,
     /// When the container started in which another cluster's volume became this cluster's.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub accepted_at: Option<DateTime<Utc>>,
     /// The `PersistentVolume` that last had the records, unless it was emptied. Its name is lost with its claim.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
     /// The topic's end offset is at least this. The operator saves it only when the broker is down or another
     /// field changes, because it rises with each write.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<u64>,
     /// The container whose lower end is dealt with: its loss is recorded, or a recovery has caused it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub compared: Option<String>,
     /// A recovery has stopped the broker. Its own record may be gone before the operator has recorded a probe of
     /// the volume that it has chosen.

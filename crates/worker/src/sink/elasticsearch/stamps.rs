@@ -25,6 +25,7 @@ const KEYWORDS: [&str; 4] = ["table", "order", "missing", "kept"];
 const CREATED: &str = "typed_by_sink";
 
 /// Empty lists are written too, because an update keeps the fields that it does not name.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Stamp {
@@ -37,19 +38,14 @@ pub(super) struct Stamp {
     /// The columns whose values come from an earlier change, each with the `order` of that change.
     pub(super) kept: Vec<KeptColumn>,
     /// The `metadata.database` of the change. Stored documents may lack it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) database: Option<String>,
     /// When the broker stored the change, in milliseconds. Stored documents may lack it too.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) published_at: Option<i64>,
     /// Only in the notes that a restarted sink must find: the table's topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) topic: Option<String>,
     /// Only in the note of a deferred truncate: about when the source last read a row of the snapshot, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) active_at: Option<i64>,
     /// Only in the note of that name.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unfinished: Option<Box<Value>>,
 }
 

@@ -8,6 +8,7 @@ use kube::api::DeleteParams;
 use rivven_conformance::load::Report;
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, broker, wait};
+use rivven_operator::annotations;
 use rivven_operator::api::{Phase, RivvenCluster};
 use rivven_operator::names;
 use serde_json::json;
@@ -74,7 +75,7 @@ async fn as_it_is_run(place: &Place) -> Result<Report> {
     place.as_wanted("safe").await?;
     let before = place.pods("safe").await?;
     place
-        .annotate::<RivvenCluster>("safe", names::RESTARTED_AT, "now")
+        .annotate::<RivvenCluster>("safe", annotations::RESTARTED_AT.key, "now")
         .await?;
     place.restarted("safe", &before).await?;
     place.resize("safe", "640Mi").await?;

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use rivven_e2e::commands::on_call;
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, wait};
+use rivven_operator::annotations;
 use rivven_operator::api::{Phase, RivvenCluster};
-use rivven_operator::names;
 use serde_json::json;
 
 const PARTITIONS: u32 = 6;
@@ -129,7 +129,7 @@ async fn an_annotation_requests_a_restart() -> Result<()> {
         "no other: {only:?}"
     );
     place
-        .annotate::<RivvenCluster>("x", names::RESTARTED_AT, "now")
+        .annotate::<RivvenCluster>("x", annotations::RESTARTED_AT.key, "now")
         .await?;
     place.restarted("x", &only).await?;
     load.finish("restarts that were asked for").await?;

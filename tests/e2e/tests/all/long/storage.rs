@@ -13,8 +13,8 @@ use rivven_client::Client;
 use rivven_e2e::commands::{blocks, script};
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, quota, wait};
+use rivven_operator::annotations;
 use rivven_operator::api::{Phase, RivvenCluster};
-use rivven_operator::names;
 use serde_json::json;
 
 /// The size in bytes of the records that fill a disk.
@@ -292,7 +292,7 @@ async fn a_full_volume_grows_automatically_and_takes_records_again_in_the_same_p
     ensure!(place.pods("x").await? == before, "the broker was stopped");
     // Records that follow a torn one would be lost at this restart.
     place
-        .annotate::<RivvenCluster>("x", names::RESTARTED_AT, "now")
+        .annotate::<RivvenCluster>("x", annotations::RESTARTED_AT.key, "now")
         .await?;
     place.restarted("x", &before).await?;
     let mut connection = place.connect("rivven-x-0").await?;

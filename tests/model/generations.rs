@@ -388,8 +388,12 @@ mod long {
     #[tokio::test(start_paused = true)]
     async fn a_halted_rollout_is_reverted_to_the_old_pod_template() {
         let mut world = upgraded::<Clustered>(OWN_BUILD).await;
+        // As for any older cluster, the claims are protected against Argo CD, and the ConfigMap records its age.
+        let claims = (0..3).map(|nth| format!("Patch persistentvolumeclaims data-rivven-x-{nth}"));
+        let updates = ["Update configmaps rivven-x-config", BUDGET_UPDATE];
+        let expected: Vec<_> = claims.chain(updates.map(str::to_owned)).collect();
         assert!(
-            written(&world) == [BUDGET_UPDATE] && advice(&world).is_some(),
+            written(&world) == expected && advice(&world).is_some(),
             "{:?}",
             written(&world)
         );

@@ -296,12 +296,16 @@ mod long {
     async fn rebuilt_records_are_not_deleted_as_leftovers_of_an_earlier_topic() {
         const MADE_AT: &str = "rivven.io/topic-made-at";
         let world = protected("Automatic").await;
+        // Only an older cluster deletes leftovers at all.
+        world.edit("configmaps", "rivven-x-config", |it| {
+            it["metadata"]["annotations"]["rivven.io/new-defaults"] = json!("false");
+        });
         let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 1 });
         world.apply(topic("orders", &spec));
         ready(&world, 1).await.unwrap();
         // Simulate a topic that the operator created while a deleted topic's records were still on disk.
         let created_at = world.sim.now().timestamp_millis();
-        world.annotate(TOPICS, "orders", MADE_AT, Some(&created_at.to_string()));
+        world.record(TOPICS, "orders", MADE_AT, &created_at.to_string());
         world.settle().await.unwrap();
 
         lose_volume(&world, 0);
@@ -325,7 +329,7 @@ mod long {
         // If the topic was created after the rebuild, the older records count as leftovers and are deleted.
         let now = world.sim.now().timestamp_millis();
         world.fleet.publish("orders", 0, 1, Some(now));
-        world.annotate(TOPICS, "orders", MADE_AT, Some(&now.to_string()));
+        world.record(TOPICS, "orders", MADE_AT, &now.to_string());
         until(&world, "the leftovers deleted", |_| {
             !world.fleet.read("orders", 0).0.contains(&0)
         })

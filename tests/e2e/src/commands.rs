@@ -75,7 +75,9 @@ impl Place {
             .output()
             .await?;
         let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(output.status.success(), "{commands}\n{printed}");
+        // The summary of a run repeats only the first line of an error.
+        let last = printed.lines().last().unwrap_or_default();
+        ensure!(output.status.success(), "{last}\n{commands}\n{printed}");
         Ok(printed)
     }
 }

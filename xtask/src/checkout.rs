@@ -22,10 +22,14 @@ pub(crate) fn set_optimized(is_optimized: bool) {
     IS_OPTIMIZED.store(is_optimized, Ordering::Relaxed);
 }
 
+pub(crate) fn is_optimized() -> bool {
+    IS_OPTIMIZED.load(Ordering::Relaxed)
+}
+
 /// A cargo command for all packages of this checkout.
 pub(crate) fn cargo(what: &str) -> Run {
     let cargo = program("cargo").args([what, "--locked"]).dir(paths::root());
-    if IS_OPTIMIZED.load(Ordering::Relaxed) {
+    if is_optimized() {
         statically(cargo).arg("--profile=local")
     } else {
         cargo
@@ -70,7 +74,7 @@ pub(crate) fn build_other(sources: &Path, names: &[&str]) -> Result<PathBuf> {
 /// The folder in which [`build`] puts programs.
 pub(crate) fn folder() -> PathBuf {
     let xtask = std::env::current_exe().unwrap_or_default();
-    if IS_OPTIMIZED.load(Ordering::Relaxed) {
+    if is_optimized() {
         static_folder(TARGET, "local")
     } else {
         xtask.parent().map(Path::to_owned).unwrap_or_default()

@@ -28,8 +28,14 @@ const UPGRADE: &str = "upgrade";
 const GAME_DAY: &str = "game_day";
 /// The module of the tests that need only an API server.
 const API: &str = "api";
-/// How many of the other tests run at a time. They spend most of their time waiting.
-const SIDE_BY_SIDE: u32 = 8;
+
+/// How many of the other tests run at a time. With optimized programs, they spend most of their time waiting.
+///
+/// Four tests with unoptimized programs keep two cores busy. Pods take precedence over the API server and the kubelet,
+/// so more tests would only delay the start of each pod, on a slow machine by minutes.
+fn side_by_side() -> u32 {
+    if checkout::is_optimized() { 8 } else { 4 }
+}
 
 /// Runs these tests. The cluster stays up for the next run.
 pub(super) fn run(mode: &Mode, program: &Program, tests: &[String]) -> Result<Tally> {
@@ -43,7 +49,7 @@ pub(super) fn run(mode: &Mode, program: &Program, tests: &[String]) -> Result<Ta
         .partition(|test| is_in_module(test, FROM_OUTSIDE));
     let (outside, inside) = both(
         || mode.count(with_cluster_variables(program.run())?, &outside, None),
-        || mode.count(with_cluster(program.run())?, &inside, Some(SIDE_BY_SIDE)),
+        || mode.count(with_cluster(program.run())?, &inside, Some(side_by_side())),
     )?;
     let mut tally = outside + inside;
     if !alone.is_empty() {

@@ -148,6 +148,8 @@ async fn an_out_of_cluster_operator_reaches_brokers_through_the_api_server() -> 
     let without_proxy = json!({ "sidecars": { "proxyDisabled": true } });
     place.cluster("o", without_proxy).await?;
     place.topic("t", "o", json!({})).await?;
+    // Only the cluster's status says why a broker does not start.
+    place.cluster_is("o", Phase::Ready).await?;
     place.topic_is("t", Phase::Ready).await?;
     place.delete::<RivvenTopic>("t").await?;
     place.delete_cluster("o").await?;

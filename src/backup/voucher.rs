@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use crate::annotations::{self, Annotations};
 use crate::k8s::caches::Caches;
 use crate::k8s::container::env_from_field;
-use crate::k8s::jobs::has_stopped;
+use crate::k8s::jobs::has_exited;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_label;
 use crate::k8s::pod_spec::{Template, push};
@@ -46,7 +46,7 @@ pub(super) fn unauthorized_pods(caches: &Caches, backup: ObjectKey<'_>) -> Vec<(
             .is_some_and(|uid| uid == backup.uid)
             && metadata.load(annotations::VOUCHED_UID) != metadata.uid.as_ref()
             && metadata.deletion_timestamp.is_none()
-            && !has_stopped(pod)
+            && !has_exited(pod)
     });
     pods.iter()
         .filter_map(|pod| Some((pod.name_any(), pod.uid()?)))

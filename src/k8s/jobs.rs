@@ -68,7 +68,7 @@ fn phase(pod: &Pod) -> &str {
 }
 
 /// Returns true if no container of a pod will run again.
-pub fn has_stopped(pod: &Pod) -> bool {
+pub fn has_exited(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn observe_jobs(
                     .spec
                     .as_ref()
                     .is_some_and(|it| it.active_deadline_seconds == Some(1));
-            if is_held(pod) && !has_stopped(pod) && !is_stopping {
+            if is_held(pod) && !has_exited(pod) && !is_stopping {
                 found.held.push(Held::Failed {
                     pod: pod.name_any(),
                     uid: pod.uid().unwrap_or_default(),
@@ -154,7 +154,9 @@ pub(crate) fn observe_jobs(
 }
 
 pub(crate) fn has_ended(job: &Job) -> bool {
-    job.annotations().load(annotations::COMPLETED) || is_complete(job) || is(job, "Failed")
+    job.annotations().load(annotations::COMPLETED)
+        || is_complete(job)
+        || has_condition(job, "Failed")
 }
 
 fn terminated(pod: &Pod) -> Option<&ContainerStateTerminated> {
@@ -171,10 +173,10 @@ fn is_disrupted(pod: &Pod) -> bool {
 
 /// Returns whether a Job has succeeded.
 pub(crate) fn is_complete(job: &Job) -> bool {
-    is(job, "Complete")
+    has_condition(job, "Complete")
 }
 
-fn is(job: &Job, condition: &str) -> bool {
+fn has_condition(job: &Job, condition: &str) -> bool {
     let mut conditions = job.status.iter().flat_map(|it| &it.conditions).flatten();
     conditions.any(|it| it.type_ == condition && it.status == "True")
 }

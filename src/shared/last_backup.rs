@@ -13,7 +13,7 @@ use super::archive_job::archive_id;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{RivvenBackup, RivvenCluster};
 use crate::k8s::caches::Caches;
-use crate::k8s::jobs::has_stopped;
+use crate::k8s::jobs::has_exited;
 use crate::k8s::ownership::has_label;
 use crate::k8s::redact::sanitize;
 use crate::k8s::{pod, remembered};
@@ -154,7 +154,7 @@ pub(crate) fn follower_pods(caches: &Caches, namespace: &str, backup: &str) -> V
         .select_by_metadata(namespace, |pod| has_label(pod, names::BACKUP, backup));
     pods.retain(|pod| {
         let mut owners = pod.owner_references().iter();
-        owners.all(|owner| owner.kind != "Job") && !has_stopped(pod)
+        owners.all(|owner| owner.kind != "Job") && !has_exited(pod)
     });
     pods
 }

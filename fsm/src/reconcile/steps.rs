@@ -29,8 +29,9 @@ pub struct StepPolicy {
     pub needs_live_read: bool,
     /// It fails if the object was stale, as the write of the status would.
     pub detects_stale_object: bool,
-    /// It only keeps a record on the object, with the object's version as a precondition. If all steps have this
-    /// rule, the status is written after them, and so needs no second write for its copy of the record.
+    /// It only keeps a record, and is safe for a stale object. If all steps have this rule, the status is written after
+    /// them. So the status needs no second write for its copy of the record, and a crash cannot skip a step that is
+    /// decided only until the status changes.
     pub precedes_status: bool,
     pub removes_finalizer: bool,
     /// Its success is logged. A failure always is.

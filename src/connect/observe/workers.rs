@@ -21,7 +21,7 @@ use crate::broker::{BrokerStart, Brokers};
 use crate::connect::render::{mounted_file, source_hash};
 use crate::k8s::caches::Caches;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
-use crate::k8s::jobs::{has_stopped, is_complete, is_held_success};
+use crate::k8s::jobs::{has_exited, is_complete, is_held_success};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{has_label, is_controlled};
 use crate::k8s::{object, pod};
@@ -83,7 +83,7 @@ impl Existing {
                 if let Some(job) = existing.deployments.get_mut(&index) {
                     job.succeeded |= is_controlled(pod.meta(), &job.facts.uid);
                 }
-            } else if !has_stopped(&pod) {
+            } else if !has_exited(&pod) {
                 existing.pods.entry(index).or_default().push(pod);
             }
         }

@@ -7,7 +7,7 @@ use kube::api::{Api, ListParams};
 use rivven_contract::pattern;
 use rivven_fsm::connect::Subscription;
 use rivven_operator::api::RivvenConnect;
-use rivven_operator::k8s::jobs::has_stopped;
+use rivven_operator::k8s::jobs::has_exited;
 use rivven_operator::names;
 use serde_json::Value;
 
@@ -139,7 +139,7 @@ impl Sink {
         let workers = ListParams::default().labels(&format!("{}={connect}", names::CONNECT));
         let pods = Api::<Pod>::namespaced(server.client.clone(), namespace);
         for pod in pods.list(&workers).await.map_err(Error::from)? {
-            if !has_stopped(&pod) && runs(&pod, &format!("sink/{name}")) {
+            if !has_exited(&pod) && runs(&pod, &format!("sink/{name}")) {
                 let pod = pod.name_any();
                 bail!(
                     "sink {name} of {connect} still runs. Unless {connect} is paused, its pod ends soon: kubectl -n {namespace} wait --for=delete pod/{pod}"

@@ -10,7 +10,9 @@ use super::fixture::Fixture;
 use super::upgrade::Upgrade;
 use super::{assert_app_can_write, restart_broker};
 use crate::rebuild::{CLAIM, rebuilds_succeed, rebuilt};
-use crate::support::{BACKUPS, CLUSTERS, World, assert_message, condition, status};
+use crate::support::{
+    BACKUPS, CLUSTERS, World, as_wanted, assert_message, assert_phase, condition, status,
+};
 
 /// It sets neither `auth.rbac` nor `storage.deleteExpired`, and has a retention of two days. The topic `orders`
 /// inherits that, and `adopted` does not. The namespace `team` has a user and a quota. The broker has restarted once,
@@ -85,6 +87,22 @@ async fn a_running_rebuild_is_finished_and_the_records_of_a_restored_cluster_do_
     world.fleet.publish("orders", 0, 50, None);
     let_records_expire(&world, 30).await;
     assert_eq!(world.fleet.stored("orders", 0), 50);
+}
+
+/// The cluster has lost its claim, and its status asks for a confirmation with the id `20300101T000404Z`.
+#[tokio::test(start_paused = true)]
+async fn a_lost_volume_stays_guarded_and_the_id_that_was_reported_confirms_the_loss() {
+    let mut world = Fixture::read("0.2.0-volume-lost").load();
+    world.start(|_| {});
+    world.pass(60).await;
+    assert_phase(&status(&world), "Degraded", "VolumeLost");
+    assert_eq!(world.fleet.produce("orders"), None);
+
+    let id = Some("20300101T000404Z");
+    world.annotate(CLUSTERS, "x", "rivven.io/confirm-loss", id);
+    as_wanted(&world).await;
+    world.settle().await.unwrap();
+    assert_eq!(world.fleet.produce("orders"), Some(0));
 }
 
 /// The cluster has lost its volume and started empty, so its canary has a new name. The namespace `team` has limits.

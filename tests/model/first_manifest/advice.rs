@@ -1,5 +1,7 @@
 //! The manifests of Rivven's documentation become Ready if their author does exactly what each message says.
 
+use std::time::Duration;
+
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
@@ -50,6 +52,7 @@ fn advice() -> Vec<(&'static str, &'static str, Value)> {
 }
 
 const TOPIC: &str = "orders-events";
+const CREATE_USER: &str = " matches no login; create its RivvenUser";
 
 /// Returns the message of the first object that still asks for something.
 fn open_message(world: &World) -> Option<String> {
@@ -62,10 +65,24 @@ fn open_message(world: &World) -> Option<String> {
     Some(text(&open["message"]))
 }
 
+/// Waits until the operator is idle, and for up to two minutes until the open message has advice.
+async fn next_message(world: &World) -> Option<String> {
+    let deadline = world.sim.now() + Duration::from_mins(2);
+    loop {
+        world.settle().await.unwrap();
+        let message = open_message(world)?;
+        let has_advice = message.contains(CREATE_USER)
+            || advice().iter().any(|(words, ..)| message.contains(words));
+        if has_advice || world.sim.now() >= deadline {
+            return Some(message);
+        }
+    }
+}
+
 /// Makes the edits of one message. A person who is `hasty` makes only the first.
 fn follow(world: &World, message: &str, is_hasty: bool) {
     assert!(!message.contains("create a new cluster"), "{message}");
-    if let Some((before, _)) = message.split_once(" matches no login; create its RivvenUser") {
+    if let Some((before, _)) = message.split_once(CREATE_USER) {
         let (_, name) = before.rsplit_once("user:").unwrap();
         return world.change(
             "RivvenUser",
@@ -109,8 +126,7 @@ async fn the_advice_leads_each_cluster_and_the_topic_of_rivvens_documentation_to
             apply(&world, serde_saphyr::from_str(&read(file)).unwrap());
         }
         for round in 0.. {
-            world.pass(120).await;
-            let Some(message) = open_message(&world) else {
+            let Some(message) = next_message(&world).await else {
                 break;
             };
             println!("{file}: {message}");

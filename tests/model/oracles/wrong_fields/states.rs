@@ -8,7 +8,7 @@ use super::mistakes::{self, CATALOG};
 use super::visibility::{Seen, refusal};
 use crate::level::few;
 use crate::support::play::{CLUSTER, CONNECT, Subject, TOPIC};
-use crate::support::{World, condition, over, text};
+use crate::support::{World, condition, over, text, until};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
@@ -53,7 +53,9 @@ impl State {
             subject,
             &over(CATALOG["specs"][subject.0].clone(), &fields),
         );
-        world.pass(240).await;
+        let has_entered = || world.status(subject.1, subject.2)["reason"] == reason;
+        until(world, reason, |_| has_entered()).await;
+        world.settle().await.unwrap();
         (reason, fields)
     }
 }

@@ -133,5 +133,8 @@ async fn the_advice_leads_each_cluster_and_the_topic_of_rivvens_documentation_to
             assert!(round < 8, "{:#}", world.get(CLUSTERS, "x"));
             follow(&world, &message, is_hasty);
         }
+        // Some warnings begin only after a delay.
+        world.pass(120).await;
+        assert_eq!(open_message(&world), None);
     }
 }

@@ -32,7 +32,7 @@ const API: &str = "api";
 /// How many of the other tests run at a time. With optimized programs, they spend most of their time waiting.
 ///
 /// Four tests with unoptimized programs keep two cores busy. Pods take precedence over the API server and the kubelet,
-/// so more tests would only delay the start of each pod, on a slow machine by minutes.
+/// so more tests would only delay the start of each pod.
 fn side_by_side() -> u32 {
     if checkout::is_optimized() { 8 } else { 4 }
 }

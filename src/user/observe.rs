@@ -42,6 +42,8 @@ use crate::shared::credentials::read_text;
 
 /// The entry of the user's Secret in the read cache.
 pub(super) const CACHED_SECRET: &str = "Secret";
+/// The user's own Secret is not read again this soon, because a turn can come just after the read that follows a write.
+const MIN_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// A login request has at most 4 KiB.
 const MAX_PASSWORD_BYTES: usize = 1024;
 
@@ -452,7 +454,10 @@ async fn read_secret(
     max_age: Duration,
 ) -> Result<Option<Arc<LiveSecret>>, ObserveError> {
     let (reader, entry) = (&ctx.observer.reader, user.cache_key(CACHED_SECRET));
-    if let Some(cached) = reader.cache.newer_than(&entry, max_age) {
+    if let Some(cached) = reader
+        .cache
+        .newer_than(&entry, max_age.max(MIN_READ_INTERVAL))
+    {
         return Ok(Some(cached));
     }
     let name = names::user_secret(user.name);

@@ -22,6 +22,13 @@ fn secured() -> Value {
     cluster(&json!({ "replicas": 1, "tls": { "enabled": true }, "auth": auth }))
 }
 
+fn user(name: &str) -> Value {
+    json!({
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenUser", "metadata": { "name": name },
+        "spec": { "clusterRef": { "name": "x" } },
+    })
+}
+
 /// Returns an idle operator with these objects.
 async fn idle(objects: &[Value]) -> World {
     let world: World = World::with_resync(Duration::from_mins(5));
@@ -150,17 +157,26 @@ async fn a_connect() {
 #[tokio::test(start_paused = true)]
 async fn a_user() {
     let world = idle(&[secured()]).await;
-    let user = json!({
-        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenUser", "metadata": { "name": "app" },
-        "spec": { "clusterRef": { "name": "x" } },
-    });
     let is_ready = |_: &Value| world.phase("rivvenusers.rivven.io", "app") == "Ready";
     let log = requests_of(&world, async || {
-        world.apply(user);
+        world.apply(user("app"));
         until(&world, "Ready", is_ready).await;
     })
     .await;
     assert_within(budgets::USER, &log);
+}
+
+/// Users reread their Secrets in turns. Among this many, some have their turn just after their creation.
+#[tokio::test(start_paused = true)]
+async fn a_new_user_reads_its_secret_back_once_whenever_its_turn_comes() {
+    const USERS: usize = 30;
+    let world = idle(&[secured()]).await;
+    (0..USERS).for_each(|nth| world.apply(user(&format!("app-{nth}"))));
+    world.pass(9).await;
+    let reads = world.log().only(|it| {
+        it.verb == Verb::Get && it.code == 200 && it.key.name.starts_with("rivven-app-")
+    });
+    assert_eq!(reads.0.len(), USERS, "{:#?}", reads.lines());
 }
 
 #[tokio::test(start_paused = true)]

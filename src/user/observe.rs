@@ -42,8 +42,6 @@ use crate::shared::credentials::read_text;
 
 /// The entry of the user's Secret in the read cache.
 pub(super) const CACHED_SECRET: &str = "Secret";
-/// The user's own Secret is not read again this soon, because a turn can come just after the read that follows a write.
-const MIN_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// A login request has at most 4 KiB.
 const MAX_PASSWORD_BYTES: usize = 1024;
 
@@ -150,7 +148,7 @@ async fn with_secret(
     let (observer, key, login) = (&ctx.observer, ObjectKey::of(user), logins::of_user(user));
     let turn = turn(ctx, key.uid);
     let mut followed = read_followed(observer, user, turn.max_age).await;
-    let live = read_secret(ctx, key, &login, turn.max_age).await?;
+    let live = read_secret(ctx, key, &login, turn.max_own_age()).await?;
     let live = live.as_deref();
     let (inherited, mut refusals) = metadata(observer, user, cluster, live);
     let connection = connection(observer, cluster, &login, live);
@@ -454,10 +452,7 @@ async fn read_secret(
     max_age: Duration,
 ) -> Result<Option<Arc<LiveSecret>>, ObserveError> {
     let (reader, entry) = (&ctx.observer.reader, user.cache_key(CACHED_SECRET));
-    if let Some(cached) = reader
-        .cache
-        .newer_than(&entry, max_age.max(MIN_READ_INTERVAL))
-    {
+    if let Some(cached) = reader.cache.newer_than(&entry, max_age) {
         return Ok(Some(cached));
     }
     let name = names::user_secret(user.name);

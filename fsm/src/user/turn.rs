@@ -7,6 +7,8 @@ const USERS_PER_MINUTE: usize = 200;
 const MAX_ROUND_MINUTES: usize = 5;
 /// A read this shortly before a turn counts for it, so that no turn reads twice.
 const TOLERANCE: Duration = Duration::from_secs(1);
+/// The user's own Secret is not read again this soon, because a turn can come just after the read that follows a write.
+const MIN_OWN_AGE: Duration = Duration::from_secs(10);
 
 /// Where a user stands between two of its turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,5 +31,10 @@ impl Turn {
             max_age: since + TOLERANCE,
             next_in: round.saturating_sub(since),
         }
+    }
+
+    /// Like `max_age`, for the Secret that the operator writes.
+    pub fn max_own_age(self) -> Duration {
+        self.max_age.max(MIN_OWN_AGE)
     }
 }

@@ -205,6 +205,7 @@ fn a_round_of_reads_takes_a_minute_for_each_200_users_and_at_most_five() {
         let turn = at(at(Duration::ZERO).next_in);
         assert_eq!(turn.next_in, Duration::from_mins(minutes), "{users}");
         assert!(turn.max_age <= Duration::from_secs(1), "{users}");
+        assert_eq!(turn.max_own_age(), Duration::from_secs(10), "{users}");
     }
 }
 

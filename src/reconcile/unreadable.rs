@@ -23,13 +23,18 @@ use crate::memory::Reads;
 /// A shorter failure, such as a restart of the API server, is not worth a write to every object.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Returns whether the failure is reported now. The minute begins with the first call since [`forget`].
+/// Returns whether the failure is reported now.
 pub(crate) fn counts(
     ctx: &Context,
     object: &impl Resource,
     reads: Reads,
     error: &ObserveError,
 ) -> bool {
+    has_lasted(ctx, object, reads) || error.is_forbidden()
+}
+
+/// Returns whether the reads have failed for a minute. The minute begins with the first call since [`forget`].
+pub(crate) fn has_lasted(ctx: &Context, object: &impl Resource, reads: Reads) -> bool {
     let uid = ObjectKey::of(object).uid;
     let since = ctx.observer.memory.update(uid, |state| {
         *state
@@ -37,7 +42,7 @@ pub(crate) fn counts(
             .entry(reads)
             .or_insert_with(Instant::now)
     });
-    error.is_forbidden() || since.elapsed() >= PATIENCE
+    since.elapsed() >= PATIENCE
 }
 
 /// Forgets the failures of reads that have succeeded, or that are no longer needed.

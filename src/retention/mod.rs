@@ -31,6 +31,7 @@ use self::observe::{
     topics_and_time,
 };
 use crate::api::RivvenCluster;
+use crate::broker::Error::{Timeout, Unreachable};
 use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
@@ -85,7 +86,6 @@ async fn enforce_if_due(
     target: &RetentionTarget,
     schedule: &mut Schedule,
 ) -> Duration {
-    let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
     let now = ctx.now().timestamp_millis();
     if let Ok(backups) = backups::observe(&ctx.observer, cluster, target, now) {
         schedule.review_holds(&backups, &target.rules);
@@ -106,18 +106,24 @@ async fn enforce_if_due(
             warn!(cluster = cluster.name_any(), %error, "expired records could not be deleted");
             schedule.give_up();
         }
-        let is_reported = if let Err(Failure::Unread(error)) = &outcome {
-            unreadable::counts(ctx, cluster, Reads::Retention, error)
-        } else {
-            unreadable::forget(ctx, cluster, Reads::Retention);
-            true
+        let is_reported = match &outcome {
+            Err(Failure::Unread(error)) => {
+                unreadable::counts(ctx, cluster, Reads::Retention, error)
+            }
+            Err(Failure::Step(StepError::Broker(Timeout(_) | Unreachable(_)))) => {
+                unreadable::has_lasted(ctx, cluster, Reads::Retention)
+            }
+            _ => {
+                unreadable::forget(ctx, cluster, Reads::Retention);
+                true
+            }
         };
         if is_reported {
-            let result = Box::new(RetentionResult {
+            let result = RetentionResult {
                 failure: outcome.err().map(|error| error.to_string()),
                 fewest_bytes: target.rules.fewest_bytes(),
-            });
-            memory.update(uid, |state| state.retention_result = Some(result));
+            };
+            remember_result(ctx, cluster, result);
         }
     }
     if let Some(holds) = schedule.holds() {
@@ -232,6 +238,16 @@ async fn check_sinks(
     match sinks::risks(observer, cluster, target, &readers, schedule).await {
         Ok(risks) => remember_risks(&observer.memory, key.uid, risks),
         Err(error) => warn!(cluster = key.name, %error, "the offsets of sinks could not be read"),
+    }
+}
+
+/// The end of a failure is reported at once, so that no warning stays until the cluster's next resync.
+fn remember_result(ctx: &Context, cluster: &RivvenCluster, result: RetentionResult) {
+    let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
+    let has_succeeded = result.failure.is_none();
+    let before = memory.update(uid, |state| state.retention_result.replace(result.into()));
+    if has_succeeded && before.is_some_and(|it| it.failure.is_some()) {
+        ctx.findings.send(name_of(cluster.meta()));
     }
 }
 

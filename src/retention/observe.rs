@@ -116,11 +116,7 @@ pub(crate) async fn topics_and_time(
             target.token.as_ref(),
         )
         .await?;
-    let now = listing.now().ok_or_else(|| {
-        broker::Error::Protocol(
-            "the broker does not report its time: is its dashboard switched off?".to_owned(),
-        )
-    })?;
+    let now = listing.now()?;
     let topic = |name: String| {
         let shown = listing
             .state(&name)

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::support::broker::{Fleet, Topic, defaults};
+use crate::support::broker::{Fleet, Nonsense, Topic, defaults};
 use crate::support::{
     CLUSTERS, EVENTS, TOPICS, World, assert_condition, assert_message, assert_reason, change,
-    changed, cluster, status, text, topic, topic_of_x,
+    changed, cluster, status, text, topic, topic_of_x, until,
 };
 use rivven_sim::{Fault, Sim};
 use serde_json::{Value, json};
@@ -656,4 +656,36 @@ async fn deleting_a_topic_frees_no_space_under_an_unprotected_broker_whose_disk_
     world.delete(TOPICS, "orders");
     world.settle().await.unwrap();
     assert_eq!(world.fleet.read("orders", 0).1, offsets(0..25));
+}
+
+/// A broker that has just restarted, which makes a check due, and whose dashboard does not answer.
+async fn with_silent_dashboard() -> World<Fleet> {
+    let world = World::<Fleet>::with_resync(Duration::from_mins(5));
+    world.apply(cluster(&json!({ "replicas": 1, "version": "0.0.22" })));
+    world.apply_and_settle(orders(HOUR)).await;
+    world.fleet.garble("/dashboard/data", Nonsense::Silence);
+    world.sim.restart_containers("default", "rivven-x-0");
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_is_slow_for_a_moment_gives_no_warning() {
+    let world = with_silent_dashboard().await;
+    world.pass(30).await;
+    assert!(world.fleet.stop_garbling() > 0);
+    for _ in 0..400 {
+        world.pass(1).await;
+        assert_ne!(condition(&world)["reason"], "ExpiryFailed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_stays_slow_is_reported_until_the_next_check_succeeds() {
+    let world = with_silent_dashboard().await;
+    let has_failed = |_: &Value| condition(&world)["reason"] == "ExpiryFailed";
+    until(&world, "the failure is reported", has_failed).await;
+    assert_message(&condition(&world), "did not answer within");
+    world.fleet.stop_garbling();
+    world.pass(70).await;
+    assert_eq!(condition(&world)["reason"], "AsWanted");
 }

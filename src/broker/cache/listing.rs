@@ -8,6 +8,7 @@ use rivven_fsm::cluster::canary;
 use rivven_fsm::retention::Millis;
 use tokio::time::Instant;
 
+use crate::broker::error::Error;
 use crate::broker::requests::descriptions::{TopicState, intern};
 
 /// A listed topic. `None` means that it exists but its state is unknown.
@@ -19,6 +20,8 @@ pub struct Listing {
     content: Mutex<Content>,
     /// The broker's time, and the instant at which it was received.
     clock: Option<(Millis, Instant)>,
+    /// Why the listing has only names, if the broker's dashboard has failed.
+    dashboard_error: Option<Error>,
 }
 
 #[derive(Debug, Default)]
@@ -51,10 +54,28 @@ impl Listing {
         Self { clock, ..self }
     }
 
-    /// Returns a close lower bound of the broker's current time, if it reported its clock.
-    pub fn now(&self) -> Option<Millis> {
-        let (time, at) = self.clock?;
-        time.checked_add(Millis::try_from(at.elapsed().as_millis()).ok()?)
+    pub(in crate::broker) fn with_dashboard_error(self, dashboard_error: Option<Error>) -> Self {
+        Self {
+            dashboard_error,
+            ..self
+        }
+    }
+
+    pub(in crate::broker) const fn has_dashboard_error(&self) -> bool {
+        self.dashboard_error.is_some()
+    }
+
+    /// Returns a close lower bound of the broker's current time, which only the dashboard reports.
+    pub fn now(&self) -> Result<Millis, Error> {
+        if let Some(error) = &self.dashboard_error {
+            return Err(error.clone());
+        }
+        let now = self.clock.and_then(|(time, at)| {
+            time.checked_add(Millis::try_from(at.elapsed().as_millis()).ok()?)
+        });
+        now.ok_or_else(|| {
+            Error::protocol("the broker does not report its time: is its dashboard switched off?")
+        })
     }
 
     /// Returns true if the topic is listed.

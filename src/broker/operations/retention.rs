@@ -110,7 +110,7 @@ impl Brokers {
 
     /// Returns a close lower bound of the broker's time, without a request.
     pub(crate) async fn listed_time(&self, address: &BrokerAddress) -> Option<Millis> {
-        listed(self, address).await?.now()
+        listed(self, address).await?.now().ok()
     }
 
     /// Returns a close lower bound, on the broker's clock, for a successful topic creation that

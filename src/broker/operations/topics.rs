@@ -44,10 +44,11 @@ impl Brokers {
             list_standalone(self, address, container_id, token).await
         };
         let cached = match listing {
-            Ok(listing) => {
+            Ok(listing) if !listing.has_dashboard_error() => {
                 Cached::answer(container_id, Ok(Arc::new(listing)), self.shared.listing_ttl)
             }
-            Err(error) => Cached::failure(container_id, Err(error), failures),
+            // Names suffice for topics, but no record expires until the dashboard answers.
+            failed => Cached::failure(container_id, failed.map(Arc::new), failures),
         };
         slot.insert(cached).answer.clone()
     }
@@ -193,22 +194,21 @@ async fn list_standalone(
     token: Option<&Token>,
 ) -> Result<Listing, Error> {
     let caller = &brokers.shared.caller;
-    // Only an optimization: the broker may have no dashboard, or the token may have changed.
     let dashboard = match token {
-        Some(token) => caller
-            .timed("dashboard", admin::dashboard(caller, address, token))
-            .await
-            .ok()
-            .flatten(),
-        None => None,
+        Some(token) => {
+            let request = admin::dashboard(caller, address, token);
+            caller.timed("dashboard", request).await
+        }
+        None => Ok(None),
     };
-    let Some(Dashboard {
+    let Ok(Some(Dashboard {
         topics, timestamp, ..
-    }) = dashboard
+    })) = dashboard
     else {
-        // Each topic is then described individually.
+        // The broker may have no dashboard, or the token may have changed. Each topic is then described individually.
         let names = brokers.call(address, container_id, &ListTopics).await?;
-        return Ok(Listing::of(names.into_iter().map(|name| (name, None))));
+        let listing = Listing::of(names.into_iter().map(|name| (name, None)));
+        return Ok(listing.with_dashboard_error(dashboard.err()));
     };
     let clock = timestamp.map(|time| (time, Instant::now()));
     let names = topics.iter().map(|topic| topic.name.clone()).collect();

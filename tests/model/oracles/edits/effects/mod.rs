@@ -19,6 +19,7 @@ use crate::support::QUIET;
 /// What may change nothing without a report, as patterns for the title of a case.
 const EXCEPTIONS: &[&str] = &[
     // The example's value is what applies without it.
+    "working: /cluster/auth/mechanism",
     "working: /cluster/auth/mode",
     "working: /cluster/auth/rbac/enabled",
     "working: /cluster/sidecars/proxyEnforcesMaxMessageBytes",

@@ -39,13 +39,14 @@ enum Writer {
     ClearedStatus,
 }
 
+/// The status is cleared before the exports, because an export that returns stays in the annotations.
 const WRITERS: [Writer; 6] = [
     Writer::Removal,
     Writer::Replace,
+    Writer::ClearedStatus,
     Writer::AppliedExport,
     Writer::ReplacedByExport,
     Writer::EmptyValues,
-    Writer::ClearedStatus,
 ];
 
 fn is_request(key: &str) -> bool {
@@ -223,6 +224,15 @@ async fn meets_all_writers(mut world: World) {
     world.sim.advance(Duration::from_mins(15));
     world.pass(30).await;
     protected.assert_kept_by(&world, "the time");
+
+    // Without both copies of its records, an object looks like a restored one, so it reports the export's losses.
+    write_all(&world, Writer::ReplacedByExport, &exports);
+    write_all(&world, Writer::ClearedStatus, &exports);
+    world.pass(20).await;
+    world.sim.advance(Duration::from_mins(15));
+    world.pass(30).await;
+    let lasting = Protected::of(&world).lasting;
+    assert_eq!(lasting, protected.lasting, "{:#}", status(&world));
 }
 
 #[tokio::test(start_paused = true)]

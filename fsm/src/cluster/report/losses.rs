@@ -61,15 +61,21 @@ pub(crate) fn volume_lost(observed: &Observation, cause: &Finding) -> Option<Fin
     }
     let confirmation =
         Confirmation::set(keys::CONFIRM_LOSS, &rebuild.stage.loss_id(&observed.meta)?);
+    let finding = Finding::new(Reason::VolumeLost, cause.summary()).fault();
+    let copies = copies::after_lost_volume(observed);
+    // Both losses have the same condition, and the alert of the earlier one would end with its reason there.
+    if let Some(earlier) = observed.recovery.canary.state().loss_id(&observed.meta) {
+        let confirm = command(&Confirmation::set(keys::CONFIRM_LOSS, &earlier), observed);
+        return Some(finding.with_action(format!(
+            "{copies}; to start an empty broker instead, first confirm the earlier loss: {confirm}"
+        )));
+    }
     let action = format!(
-        "{}; to give the records up and start an empty broker, which reuses their offsets: {}",
-        copies::after_lost_volume(observed),
+        "{copies}; to give the records up and start an empty broker, which reuses their offsets: {}",
         command(&confirmation, observed)
     );
-    let finding = Finding::new(Reason::VolumeLost, cause.summary())
-        .in_condition(ConditionType::RecordsPresent)
-        .with_action(action);
-    Some(finding.confirmed_by(confirmation).fault())
+    let finding = finding.in_condition(ConditionType::RecordsPresent);
+    Some(finding.with_action(action).confirmed_by(confirmation))
 }
 
 pub(crate) fn lost_membership(observed: &Observation) -> Option<Finding> {

@@ -8,7 +8,7 @@ use rivven_fsm::cluster::forecast::effects;
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage, is_placeholder};
 use rivven_fsm::cluster::{Object, Observation, Restore, Restored, Step};
 use rivven_fsm::facts::{Claim, Membership, Pod, Presence};
-use rivven_fsm::status::Reason;
+use rivven_fsm::status::{ConditionType, Reason};
 
 use crate::common::decide::Foreground;
 use crate::common::edit::with;
@@ -321,4 +321,23 @@ fn setting_the_clock_back_does_not_skip_the_rebuild_delay() {
     let decision = next(&world.seen, now());
     assert_eq!(decision.status().reason(), Reason::VolumeLost);
     assert!(decision.steps().is_empty(), "{decision:#?}");
+}
+
+#[test]
+fn a_lost_volume_does_not_hide_an_unconfirmed_start_without_records() {
+    let mut world = World::new(Mode::OnRequest);
+    (world.seen.brokers[0].pod, world.seen.brokers[0].claim) = (None, None);
+    world.seen.recovery.rebuild.stage = Stage::Lost { since: now() };
+    let mut world = world.observed();
+    world.seen.recovery.canary.recorded.lost_at = Some(now());
+    let decision = next(&world.seen, now());
+    let status = decision.status();
+    assert_eq!(status.reason(), Reason::VolumeLost);
+    let present = status.condition(ConditionType::RecordsPresent).unwrap();
+    assert_eq!(present.reason, Reason::RecordsGone);
+    let [earlier] = status.unconfirmed() else {
+        panic!("{status:#?}");
+    };
+    let id = &earlier.confirmation().unwrap().id;
+    assert!(status.message().ends_with(id), "{}", status.message());
 }

@@ -179,6 +179,16 @@ pub const STARTS: &[Script] = &[
         ("broker {n} stops answering", 0),
         ("a restart is requested with --now", 0),
     ],
+    // A voter without replicas has missed a change of the members, and the next change is due.
+    &[
+        SETTLE,
+        replicas(4),
+        SETTLE,
+        ("broker {n} falls behind", 3),
+        replicas(5),
+        rounds(10),
+        replicas(4),
+    ],
     // Expansions in two stages.
     &[RELEASED, TWO_STAGES, SETTLE, STORAGE, rounds(2), RECONCILE],
     &[RELEASED, csi(0), SETTLE, STORAGE, rounds(4)],
